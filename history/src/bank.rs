@@ -14,7 +14,7 @@ pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
     let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
         let mut say = |kind, description: String| {
-            anomalies.push(Anomaly::new(kind, format!("{description}\n{}", show::transaction(at, transaction))));
+            anomalies.push(Anomaly::new(kind, format!("{description}\n{}", show::format_transaction(at, transaction))));
         };
         let mut ledger: Option<&[Transfer]> = None;
         for operation in &transaction.operations {
@@ -23,7 +23,7 @@ pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
                     requested_transfers.check_snapshot(transaction.invoked_ns, transfers, &mut say);
                     ledger = Some(transfers);
                 }
-                Operation::Balances(balances) => judge_balances(accounts, balances, ledger, &mut say),
+                Operation::Balances(balances) => check_balances(accounts, balances, ledger, &mut say),
                 _ => {}
             }
         }
@@ -31,7 +31,7 @@ pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
     anomalies
 }
 
-fn judge_balances(
+fn check_balances(
     accounts: Accounts,
     balances: &[i64],
     ledger: Option<&[Transfer]>,

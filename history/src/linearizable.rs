@@ -26,7 +26,7 @@ pub enum Action {
 }
 
 impl Action {
-    fn seen(self) -> Option<u64> {
+    fn read_value(self) -> Option<u64> {
         match self {
             Action::Read(value) => Some(value),
             Action::Write(_) => None,
@@ -56,7 +56,7 @@ const VISITED_MAX: usize = 5_000_000;
 /// Fails if no valid order exists, and names the operation at which the search got stuck. Also fails if the search
 /// gives up because it takes too long.
 pub fn check(history: &[Operation]) -> Result<(), String> {
-    let seen: HashSet<u64> = history.iter().filter_map(|op| op.action.seen()).collect();
+    let seen: HashSet<u64> = history.iter().filter_map(|op| op.action.read_value()).collect();
     let matters = |op: &&Operation| match op.action {
         Action::Write(value) => op.returned.is_some() || seen.contains(&value),
         Action::Read(_) => true,
@@ -64,17 +64,26 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     let mut operations: Vec<Operation> = history.iter().filter(matters).copied().collect();
     operations.sort_by_key(|op| (op.called, op.returned.unwrap_or(Duration::MAX)));
     let must: usize = operations.iter().filter(|op| op.returned.is_some()).count();
-    let mut search =
-        Search { operations, done: OperationSet::default(), value: 0, visited: HashSet::new(), best: 0, stuck: None };
-    search.done.0 = vec![0; search.operations.len().div_ceil(64)];
-    if search.explain(must) {
+    let mut search = Search {
+        operations,
+        linearized: OperationSet::default(),
+        value: 0,
+        visited: HashSet::new(),
+        max_linearized: 0,
+        stuck_operation: None,
+    };
+    search.linearized.0 = vec![0; search.operations.len().div_ceil(64)];
+    if search.linearize(must) {
         return Ok(());
     }
     if search.visited.len() >= VISITED_MAX {
         return Err(format!("undecided: gave up after {VISITED_MAX} steps, too many operations at one time"));
     }
-    let at = search.stuck.map(|i| format!("{:?}", search.operations[i])).unwrap_or_default();
-    Err(format!("not linearizable: {} of {must} answered operations have an order; stuck at {at}", search.best))
+    let at = search.stuck_operation.map(|i| format!("{:?}", search.operations[i])).unwrap_or_default();
+    Err(format!(
+        "not linearizable: {} of {must} answered operations have an order; stuck at {at}",
+        search.max_linearized
+    ))
 }
 
 /// A bit set of the operations that the search has already linearized.
@@ -104,17 +113,17 @@ impl OperationSet {
 
 struct Search {
     operations: Vec<Operation>,
-    done: OperationSet,
+    linearized: OperationSet,
     value: u64,
     visited: HashSet<(usize, Vec<u64>, u64)>,
-    best: usize,
-    stuck: Option<usize>,
+    max_linearized: usize,
+    stuck_operation: Option<usize>,
 }
 
 impl Search {
     /// Searches depth-first for a linearization that includes every answered operation, and returns whether there is
     /// one. `must` is the number of answered operations.
-    fn explain(&mut self, must: usize) -> bool {
+    fn linearize(&mut self, must: usize) -> bool {
         let mut answered = 0;
         let mut stack: Vec<(usize, u64)> = Vec::new();
         let mut from = 0;
@@ -127,28 +136,28 @@ impl Search {
             }
             if let Some(i) = self.candidate(from) {
                 stack.push((i, self.value));
-                self.done.flip(i);
+                self.linearized.flip(i);
                 if let Action::Write(value) = self.operations[i].action {
                     self.value = value;
                 }
-                let (from_word, words) = self.done.window();
+                let (from_word, words) = self.linearized.window();
                 if self.visited.insert((from_word, words, self.value)) {
                     answered += usize::from(self.operations[i].returned.is_some());
-                    self.best = self.best.max(answered);
+                    self.max_linearized = self.max_linearized.max(answered);
                     from = 0;
                     continue;
                 }
                 // This state was visited before and led to no solution, so backtrack.
                 answered += usize::from(self.operations[i].returned.is_some());
-            } else if answered == self.best {
-                self.stuck = self.first_open();
+            } else if answered == self.max_linearized {
+                self.stuck_operation = self.first_unlinearized();
             }
             // Backtrack to the last write. Reads need no second try, because it is never wrong to place a read of the
             // current value as early as possible.
             loop {
                 let Some((i, value)) = stack.pop() else { return false };
                 answered -= usize::from(self.operations[i].returned.is_some());
-                self.done.flip(i);
+                self.linearized.flip(i);
                 self.value = value;
                 from = i + 1;
                 if matches!(self.operations[i].action, Action::Write(_)) {
@@ -166,13 +175,13 @@ impl Search {
     fn candidate(&self, from: usize) -> Option<usize> {
         let mut write = None;
         let mut horizon = Duration::MAX;
-        for (i, op) in self.operations.iter().enumerate().skip(self.done.full_prefix()) {
+        for (i, op) in self.operations.iter().enumerate().skip(self.linearized.full_prefix()) {
             // Some remaining operation returned before `op` was called, and so must be linearized first. That also
             // rules out all operations after `op`.
             if op.called > horizon {
                 return write;
             }
-            if self.done.has(i) {
+            if self.linearized.has(i) {
                 continue;
             }
             match op.action {
@@ -185,8 +194,8 @@ impl Search {
         write
     }
 
-    fn first_open(&self) -> Option<usize> {
-        (0..self.operations.len()).find(|&i| !self.done.has(i) && self.operations[i].returned.is_some())
+    fn first_unlinearized(&self) -> Option<usize> {
+        (0..self.operations.len()).find(|&i| !self.linearized.has(i) && self.operations[i].returned.is_some())
     }
 }
 

@@ -13,13 +13,13 @@ use crate::{Guarantee, Level, Operation, Outcome, Transaction, Verdict, append, 
 /// - how many nanoseconds before its serialization point it is called, and how many after it returns
 type PlannedTransaction = (Vec<(u64, bool)>, u8, u64, u64);
 
-fn wishes(count: usize) -> impl Strategy<Value = Vec<PlannedTransaction>> {
+fn arb_transactions(count: usize) -> impl Strategy<Value = Vec<PlannedTransaction>> {
     let wish = (prop::collection::vec((0..4u64, any::<bool>()), 1..5), 0..20u8, 0..100u64, 0..100u64);
     prop::collection::vec(wish, 1..count)
 }
 
 /// Builds a serial history: each transaction takes effect at a distinct instant between its call and its return.
-fn serial(planned_transactions: &[PlannedTransaction]) -> Vec<Transaction> {
+fn serial_history(planned_transactions: &[PlannedTransaction]) -> Vec<Transaction> {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut history = Vec::new();
     for (n, (steps, end, before, after)) in (0..).zip(planned_transactions) {
@@ -63,16 +63,16 @@ fn verdict(history: &[Transaction]) -> Verdict {
 
 proptest! {
     #[test]
-    fn serial_histories_pass(wishes in wishes(60)) {
-        let history = serial(&wishes);
+    fn serial_histories_pass(wishes in arb_transactions(60)) {
+        let history = serial_history(&wishes);
         let verdict = verdict(&history);
         prop_assert!(verdict.anomalies().is_empty(), "{verdict}");
     }
 
     /// If an acknowledged append is removed from all reads of a valid history, the checker must reject the history.
     #[test]
-    fn lost_appends_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
-        let mut history = serial(&wishes);
+    fn lost_appends_are_found(wishes in arb_transactions(40), which in any::<prop::sample::Index>()) {
+        let mut history = serial_history(&wishes);
         let done = history.iter().filter(|t| t.outcome == Outcome::Ok).flat_map(|t| t.operations.clone());
         let appends: Vec<_> =
             done.filter_map(|o| if let Operation::Append(key, value) = o { Some((key, value)) } else { None }).collect();
@@ -88,8 +88,8 @@ proptest! {
 
     /// A final read that misses the last committed append must be detected.
     #[test]
-    fn stale_reads_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
-        let mut history = serial(&wishes);
+    fn stale_reads_are_found(wishes in arb_transactions(40), which in any::<prop::sample::Index>()) {
+        let mut history = serial_history(&wishes);
         let look = history.last_mut().expect("there is the last look");
         prop_assume!(!look.operations.is_empty());
         let at = which.index(look.operations.len());
@@ -105,8 +105,8 @@ proptest! {
 
     /// Swapping two values in the final read must be detected.
     #[test]
-    fn swapped_values_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
-        let mut history = serial(&wishes);
+    fn swapped_values_are_found(wishes in arb_transactions(40), which in any::<prop::sample::Index>()) {
+        let mut history = serial_history(&wishes);
         let look = history.last_mut().expect("there is the last look");
         prop_assume!(!look.operations.is_empty());
         let at = which.index(look.operations.len());

@@ -25,20 +25,23 @@ pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHist
                     return Err(MalformedHistory::WrittenTwice { key, value, first, second: at });
                 }
             }
-            registers.entry(key_of(operation)).or_default().extend(placed(transaction, operation));
+            registers.entry(key_of(operation)).or_default().extend(to_register_operation(transaction, operation));
         }
     }
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
         anomalies.extend(transaction.operations.iter().filter_map(|operation| {
             let Operation::Read(key, Some(value)) = *operation else { return None };
             let Some(&writer) = writers.get(&(key, value)) else {
-                let story = format!("nobody wrote {value} to register {key}\n{}", show::transaction(at, transaction));
+                let story =
+                    format!("nobody wrote {value} to register {key}\n{}", show::format_transaction(at, transaction));
                 return Some(Anomaly::new(Kind::FromNowhere, story));
             };
             let failed = transactions[writer].outcome == Outcome::Fail;
             failed.then(|| {
-                let (write, read) =
-                    (show::transaction(writer, &transactions[writer]), show::transaction(at, transaction));
+                let (write, read) = (
+                    show::format_transaction(writer, &transactions[writer]),
+                    show::format_transaction(at, transaction),
+                );
                 Anomaly::new(
                     Kind::G1a,
                     format!("{value} of register {key} was seen and its write failed\n{write}\n{read}"),
@@ -62,7 +65,7 @@ fn key_of(operation: &Operation) -> u64 {
 }
 
 /// Converts an operation for the linearizability check. Returns `None` for failed writes and uncommitted reads.
-fn placed(transaction: &Transaction, operation: &Operation) -> Option<linearizable::Operation> {
+fn to_register_operation(transaction: &Transaction, operation: &Operation) -> Option<linearizable::Operation> {
     let action = match (operation, transaction.outcome) {
         (_, Outcome::Fail) | (Operation::Read(..), Outcome::Unknown) => return None,
         (Operation::Write(_, value), _) => Action::Write(*value),

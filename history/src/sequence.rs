@@ -12,7 +12,7 @@ pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     let mut last: BTreeMap<u64, (i64, usize)> = BTreeMap::new();
     let mut in_time: Vec<usize> = (0..transactions.len()).collect();
     in_time.sort_by_key(|&at| transactions[at].invoked_ns);
-    let show = |at: usize| show::transaction(at, &transactions[at]);
+    let show = |at: usize| show::format_transaction(at, &transactions[at]);
     for at in in_time {
         let transaction = &transactions[at];
         for operation in &transaction.operations {

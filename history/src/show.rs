@@ -8,7 +8,7 @@ use crate::{Operation, Outcome, Transaction, Transfer};
 const SHOWN_MAX: usize = 12;
 
 /// Formats a transaction as one line, such as `T3 (session 1, 20..30 ns, ok): append 5 to 1, list 1 [4 5]`.
-pub(crate) fn transaction(at: usize, t: &Transaction) -> String {
+pub(crate) fn format_transaction(at: usize, t: &Transaction) -> String {
     let outcome = match t.outcome {
         Outcome::Ok => "ok",
         Outcome::Fail => "failed",

@@ -16,7 +16,7 @@ pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
             }
         }
     }
-    let show = |at: usize| show::transaction(at, &transactions[at]);
+    let show = |at: usize| show::format_transaction(at, &transactions[at]);
     let is = |at: usize, outcome| transactions[at].outcome == outcome;
     for (value, all) in &takers {
         let took: Vec<usize> = all.iter().copied().filter(|&at| is(at, Outcome::Ok)).collect();

@@ -34,7 +34,7 @@ impl Anomaly {
 /// The result of checking a history against a [`Guarantee`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    promise: Guarantee,
+    guarantee: Guarantee,
     /// The numbers of committed transactions, failed ones, and those of unknown outcome.
     outcomes: [usize; 3],
     anomalies: Vec<Anomaly>,
@@ -46,7 +46,7 @@ impl Verdict {
         let count = |outcome| transactions.iter().filter(|t| t.outcome == outcome).count();
         anomalies.sort_by_key(|a| (!promise.forbids(a.kind, a.order), a.kind, a.order));
         let outcomes = [count(Outcome::Ok), count(Outcome::Fail), count(Outcome::Unknown)];
-        Verdict { promise, outcomes, anomalies }
+        Verdict { guarantee: promise, outcomes, anomalies }
     }
 
     /// Returns whether the history has no anomaly that the guarantee forbids.
@@ -56,7 +56,7 @@ impl Verdict {
 
     /// Returns the anomalies that the guarantee forbids.
     pub fn broken(&self) -> impl Iterator<Item = &Anomaly> {
-        self.anomalies.iter().filter(|a| self.promise.forbids(a.kind, a.order))
+        self.anomalies.iter().filter(|a| self.guarantee.forbids(a.kind, a.order))
     }
 
     /// Returns all anomalies, including those that the guarantee allows.
@@ -71,16 +71,16 @@ impl fmt::Display for Verdict {
         for anomaly in &self.anomalies {
             let reported = names.entry((anomaly.kind, anomaly.order)).or_default();
             *reported += 1;
-            if *reported <= TOLD_MAX && self.promise.forbids(anomaly.kind, anomaly.order) {
+            if *reported <= TOLD_MAX && self.guarantee.forbids(anomaly.kind, anomaly.order) {
                 writeln!(f, "{}:", anomaly.name())?;
                 anomaly.story.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
             }
         }
         let [ok, fail, unknown] = self.outcomes;
         let word = if self.is_valid() { "valid" } else { "INVALID" };
-        write!(f, "{word} at {}: {ok} transactions committed, {fail} failed, {unknown} unknown", self.promise)?;
+        write!(f, "{word} at {}: {ok} transactions committed, {fail} failed, {unknown} unknown", self.guarantee)?;
         for forbidden in [true, false] {
-            let some = names.iter().filter(|((kind, order), _)| self.promise.forbids(*kind, *order) == forbidden);
+            let some = names.iter().filter(|((kind, order), _)| self.guarantee.forbids(*kind, *order) == forbidden);
             let named = some.map(|(&(kind, order), count)| {
                 let name = Anomaly { kind, order, story: String::new() }.name();
                 format!("{count} × {name}")

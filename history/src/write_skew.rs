@@ -9,7 +9,7 @@ pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
         for operation in &transaction.operations {
             let Operation::Pair(pair, [false, false]) = operation else { continue };
-            let mut story = format!("nobody of pair {pair} is on call\n{}", show::transaction(at, transaction));
+            let mut story = format!("nobody of pair {pair} is on call\n{}", show::format_transaction(at, transaction));
             for who in [0, 1] {
                 let left = |t: &Transaction| {
                     t.outcome != Outcome::Fail
@@ -18,7 +18,7 @@ pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
                 };
                 let last = transactions.iter().enumerate().filter(|(_, t)| left(t)).max_by_key(|(_, t)| t.invoked_ns);
                 if let Some((at, last)) = last {
-                    story.push_str(&format!("\n{}", show::transaction(at, last)));
+                    story.push_str(&format!("\n{}", show::format_transaction(at, last)));
                 }
             }
             anomalies.push(Anomaly::new(Kind::WriteSkew, story));

@@ -43,7 +43,7 @@ use parking_lot::Mutex;
 use proto::{KeyRange, RegionId, Term, Timestamp, wire};
 use tokio::sync::watch;
 
-use crate::newest::NewestReads;
+use crate::newest::NewestReadTracker;
 
 /// Orders a store's reads with its 1PC and async commits, so that no commit lands below a snapshot that was already
 /// read.
@@ -52,26 +52,26 @@ pub struct ConcurrencyManager {
     /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
     max_ts: AtomicU64,
     /// Tracks reads of a key's newest version, which have no timestamp to raise `max_ts` to.
-    newest: NewestReads,
+    newest_reads: NewestReadTracker,
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
-    locked: AtomicU64,
-    locks: Mutex<Locks>,
+    locked_key_count: AtomicU64,
+    locks: Mutex<MemoryLockTable>,
     /// For each region, the leadership period for which `max_ts` was last raised to a new timestamp from PD. This is
     /// needed once per period, so that `max_ts` also covers the reads that earlier leaders have served.
-    synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
+    max_ts_synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 #[derive(Default)]
-struct Locks {
+struct MemoryLockTable {
     by_key: BTreeMap<Bytes, MemoryLock>,
     /// The number of commit timestamps chosen so far.
-    turns: u64,
+    last_sequence: u64,
     /// The lowest timestamp that a commit may still demand. Below it, the commit could change rows that a serializable
     /// 1PC has already validated as unchanged, or that the change feed has already read.
     min_exact_commit_ts: Timestamp,
 }
 
-/// The value of `MemoryLock::turn` for a write that has not chosen its commit timestamp yet.
+/// The value of `MemoryLock::sequence` for a write that has not chosen its commit timestamp yet.
 const NO_TURN: u64 = u64::MAX;
 
 /// A period in which a region has had the same leader term and the same key range.
@@ -88,7 +88,7 @@ struct MemoryLock {
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
     /// A sequence number, assigned when the write chooses its commit timestamp. `NO_TURN` until then.
-    turn: u64,
+    sequence: u64,
     /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
 }
@@ -127,7 +127,7 @@ impl ConcurrencyManager {
     /// Returns an in-flight write on one of `keys` that may commit at or below `read_ts`, and that the read must wait
     /// for. Call [`ConcurrencyManager::raise`] first.
     pub fn in_flight_on<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>, read_ts: Timestamp) -> Option<InFlight> {
-        if self.locked.load(Ordering::SeqCst) == 0 {
+        if self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
         let locks = self.locks.lock();
@@ -142,17 +142,17 @@ impl ConcurrencyManager {
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, ignoring those of transaction
     /// `own_start_ts`.
     pub fn in_flight_beside(&self, own_start_ts: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
-        self.find(range, |lock| lock.start_ts != own_start_ts && lock.blocks(read_ts))
+        self.find_in_flight(range, |lock| lock.start_ts != own_start_ts && lock.blocks(read_ts))
     }
 
     /// Returns an in-flight write in `range` that precedes the commit `chosen`. Such a write has chosen its commit
     /// timestamp first, and has chosen an equal or lower one.
     pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
-        self.find(range, |lock| lock.turn < chosen.turn && lock.commit_ts <= chosen.commit_ts)
+        self.find_in_flight(range, |lock| lock.sequence < chosen.sequence && lock.commit_ts <= chosen.commit_ts)
     }
 
-    fn find(&self, range: &KeyRange, sought: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
-        if range.is_empty() || self.locked.load(Ordering::SeqCst) == 0 {
+    fn find_in_flight(&self, range: &KeyRange, sought: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
+        if range.is_empty() || self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end) };
@@ -164,13 +164,13 @@ impl ConcurrencyManager {
     /// Records a read of the newest version of `key`, so that later writes commit after it. Returns any in-flight write
     /// on the key, which the read must wait for.
     pub fn read_newest(&self, key: &Bytes) -> Option<InFlight> {
-        self.newest.note(key);
+        self.newest_reads.record_read(key);
         self.in_flight_on([key], Timestamp::MAX)
     }
 
     /// Returns the tracker of reads that fetch a key's newest version without a timestamp.
-    pub(crate) fn newest(&self) -> &NewestReads {
-        &self.newest
+    pub(crate) fn newest_reads(&self) -> &NewestReadTracker {
+        &self.newest_reads
     }
 
     /// Locks `keys` in memory for a 1PC or async commit, so that reads wait for the write. The caller must hold their
@@ -179,26 +179,26 @@ impl ConcurrencyManager {
         let mut locks = self.locks.lock();
         let (sender, done) = watch::channel(());
         for key in &keys {
-            let lock = MemoryLock { start_ts, commit_ts: Timestamp::ZERO, turn: NO_TURN, done: done.clone() };
+            let lock = MemoryLock { start_ts, commit_ts: Timestamp::ZERO, sequence: NO_TURN, done: done.clone() };
             let before = locks.by_key.insert(key.clone(), lock);
             assert!(before.is_none(), "two writes in flight on one key: latches do not hold");
         }
-        self.locked.fetch_add(keys.len() as u64, Ordering::SeqCst);
+        self.locked_key_count.fetch_add(keys.len() as u64, Ordering::SeqCst);
         MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
     }
 
     /// Returns whether `sync` was called for this leadership period of the region. If so, `max_ts` also covers the
     /// reads that earlier leaders have served.
     pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
-        self.synced.lock().get(&region) == Some(&leadership)
+        self.max_ts_synced.lock().get(&region) == Some(&leadership)
     }
 
     /// Raises `max_ts` to the timestamp `fresh`, so that it covers the reads that the region's earlier leaders have
     /// served. PD must have issued `fresh` after the period `leadership` began.
     pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
-        self.newest.name_life(fresh);
-        let mut synced = self.synced.lock();
+        self.newest_reads.init_process_id(fresh);
+        let mut synced = self.max_ts_synced.lock();
         let synced_state = synced.entry(region).or_default();
         *synced_state = (*synced_state).max(leadership);
     }
@@ -219,7 +219,7 @@ impl MemoryLock {
 pub struct ChosenCommitTs {
     /// The timestamp at which the write commits.
     pub commit_ts: Timestamp,
-    turn: u64,
+    sequence: u64,
 }
 
 /// The in-memory locks of an in-flight write. Until the guard is dropped, reads that might see the write wait for it.
@@ -234,7 +234,7 @@ impl MemoryLockGuard {
     /// count `newest_reads` (`newest.rs`). Reads that start after this call are no concern, because they wait for the
     /// write.
     pub fn was_read_since(&self, newest_reads: Option<wire::NewestReads>) -> bool {
-        self.concurrency.newest.any_since(newest_reads, &self.keys)
+        self.concurrency.newest_reads.was_any_read_since(newest_reads, &self.keys)
     }
 
     /// Chooses a commit timestamp above `floor` and above every read on this store (`max_ts`). Reads below that
@@ -242,7 +242,7 @@ impl MemoryLockGuard {
     pub fn choose_commit_ts(&self, floor: Timestamp) -> Timestamp {
         let mut locks = self.concurrency.locks.lock();
         let commit_ts = self.concurrency.max_ts().max(floor).next();
-        self.promise(&mut locks, commit_ts);
+        self.publish_commit_ts(&mut locks, commit_ts);
         commit_ts
     }
 
@@ -256,7 +256,7 @@ impl MemoryLockGuard {
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(commit_ts);
-        ChosenCommitTs { commit_ts, turn: self.promise(&mut locks, commit_ts) }
+        ChosenCommitTs { commit_ts, sequence: self.publish_commit_ts(&mut locks, commit_ts) }
     }
 
     /// Tries to commit at exactly `commit_ts`, at which this transaction has validated its reads. Returns `false` if
@@ -266,16 +266,16 @@ impl MemoryLockGuard {
         if self.concurrency.max_ts().max(locks.min_exact_commit_ts) > commit_ts {
             return false;
         }
-        self.promise(&mut locks, commit_ts);
+        self.publish_commit_ts(&mut locks, commit_ts);
         true
     }
 
-    fn promise(&self, locks: &mut Locks, commit_ts: Timestamp) -> u64 {
-        locks.turns += 1;
-        let turn = locks.turns;
+    fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
+        locks.last_sequence += 1;
+        let turn = locks.last_sequence;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
-            (lock.commit_ts, lock.turn) = (commit_ts, turn);
+            (lock.commit_ts, lock.sequence) = (commit_ts, turn);
         }
         turn
     }
@@ -287,7 +287,7 @@ impl Drop for MemoryLockGuard {
         for key in &self.keys {
             locks.by_key.remove(key);
         }
-        self.concurrency.locked.fetch_sub(self.keys.len() as u64, Ordering::SeqCst);
+        self.concurrency.locked_key_count.fetch_sub(self.keys.len() as u64, Ordering::SeqCst);
     }
 }
 

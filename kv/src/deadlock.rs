@@ -117,7 +117,7 @@ impl Detector {
         // search all cycles.
         let has_soft = here.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
-            let deadlock = cycle_of(&graph, *youngest)?;
+            let deadlock = find_cycle(&graph, *youngest)?;
             let is_here = deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| here.contains_key(wait));
             is_here.then_some(deadlock)
         };
@@ -155,7 +155,7 @@ fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
 }
 
 /// Finds a deadlock in which `victim` is the youngest transaction.
-fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Option<Deadlock> {
+fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Option<Deadlock> {
     let mut path: Vec<Edge<'_>> = Vec::new();
     let mut visited: BTreeSet<Timestamp> = BTreeSet::from([victim]);
     // For each step of the path, the edges that are left to try.
@@ -169,8 +169,8 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
         let next = edge.0.holder;
         if next == victim {
             path.push(edge);
-            if is_real(&path)
-                && let Some(deadlock) = between_clients(path.iter().map(|(wait, _)| (*wait).clone()).collect())
+            if is_simultaneous(&path)
+                && let Some(deadlock) = cycle_to_deadlock(path.iter().map(|(wait, _)| (*wait).clone()).collect())
             {
                 return Some(deadlock);
             }
@@ -191,7 +191,7 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
 ///
 /// Edges without a key are not real waits: they link two transactions of one session. They are folded into the
 /// preceding wait. Returns `None` if no real wait is left.
-fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
+fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;
     cycle.rotate_left(first);
@@ -206,7 +206,7 @@ fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
 }
 
 /// Returns whether all waits of the cycle existed at the same time.
-fn is_real(cycle: &[Edge<'_>]) -> bool {
+fn is_simultaneous(cycle: &[Edge<'_>]) -> bool {
     let closed = cycle.iter().map(|(_, seen)| seen.first).max();
     let confirmed = cycle.iter().map(|(_, seen)| seen.last).min();
     closed <= confirmed

@@ -121,13 +121,13 @@ impl From<KeyError> for KeyErrorClass {
             Some(Kind::TooManyRowLocks(t)) => Error::TooLarge(format!("a store keeps at most {} row locks", t.limit)),
             Some(Kind::TooMuchKept(k)) => Error::TooLarge(format!(
                 "what savepoints keep of the row with key {} has at most {} bytes",
-                abridged(&k.key),
+                abbreviate_key(&k.key),
                 k.limit
             )),
             Some(Kind::Corrupt(c)) if c.key.is_empty() => Error::Corrupt(c.reason),
             Some(Kind::Corrupt(c)) => {
                 tracing::error!(key = hex(&c.key), reason = c.reason, "a stored record is damaged");
-                Error::Corrupt(format!("key {}: {}", abridged(&c.key), c.reason))
+                Error::Corrupt(format!("key {}: {}", abbreviate_key(&c.key), c.reason))
             }
             None => Error::Corrupt("an empty error came over the wire".into()),
         })
@@ -137,7 +137,7 @@ impl From<KeyError> for KeyErrorClass {
 /// Formats a key for messages: hexadecimal, truncated to 32 bytes.
 /// Formats the ids at the start of a key, for an error whose text reaches a client. The client may have no right to read
 /// the values that follow them.
-pub(crate) fn abridged(key: &[u8]) -> String {
+pub(crate) fn abbreviate_key(key: &[u8]) -> String {
     match key.split_at_checked(proto::keyspace::PREFIX_LEN) {
         Some((ids, [_, ..])) => format!("{}…", hex(ids)),
         _ => hex(key),

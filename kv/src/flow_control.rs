@@ -45,7 +45,7 @@ pub(crate) struct FlowControl {
     large_paid_at: Instant,
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
-    unreplicated: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
+    unreplicated_writes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
 }
 
 impl FlowControl {
@@ -62,10 +62,10 @@ impl FlowControl {
         compaction_debt: u32,
         (region, log): (RegionId, Replication),
     ) -> Duration {
-        if self.unreplicated.len() >= MAX_REGIONS {
-            self.unreplicated.clear();
+        if self.unreplicated_writes.len() >= MAX_REGIONS {
+            self.unreplicated_writes.clear();
         }
-        let (writes, (low, high)) = (self.unreplicated.entry(region).or_default(), FOLLOWER_LAG_BYTES);
+        let (writes, (low, high)) = (self.unreplicated_writes.entry(region).or_default(), FOLLOWER_LAG_BYTES);
         writes.retain(|(after, _)| *after >= log.replicated);
         // Count only committed writes as follower lag. Uncommitted writes need no extra delay, because their clients
         // are still waiting for the quorum.
@@ -124,7 +124,7 @@ mod tests {
         let delays = Vec::from_iter((0..200).map(|index| control.delay_large(at(index), MIB, 0, log(index, 0))));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
-        assert!(control.unreplicated[&REGION].len() < 70);
+        assert!(control.unreplicated_writes[&REGION].len() < 70);
         assert_eq!(control.delay_small(at(199), 1000, 0), Duration::ZERO);
         assert_eq!(control.delay_large(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
     }

@@ -54,12 +54,12 @@ pub struct GcSweep {
     key: Vec<u8>,
     /// Whether the sweep has passed the version of the current key that is visible at the safe point. All older
     /// versions are garbage.
-    decided: bool,
+    passed_visible_version: bool,
     /// The engine key of a delete marker that is garbage, but still hides older versions of the current key. It must be
     /// deleted after those versions.
-    marker: Option<Bytes>,
+    pending_tombstone: Option<Bytes>,
     /// The commit timestamp of the current key's next newer version, if that is above the safe point.
-    above: Option<Timestamp>,
+    newer_commit_ts: Option<Timestamp>,
     next_garbage: Option<Timestamp>,
 }
 
@@ -70,9 +70,9 @@ impl GcSweep {
             safe_point,
             marker_first: false,
             key: Vec::new(),
-            decided: false,
-            marker: None,
-            above: None,
+            passed_visible_version: false,
+            pending_tombstone: None,
+            newer_commit_ts: None,
             next_garbage: None,
         }
     }
@@ -108,14 +108,14 @@ impl GcSweep {
                 return Ok(page);
             }
             seen += 1;
-            self.version(cursor.key(), cursor.value(), &mut page.goes)?;
+            self.visit_version(cursor.key(), cursor.value(), &mut page.goes)?;
             is_valid = cursor.next()?;
         }
         self.end_key(&mut page.goes);
         Ok(page)
     }
 
-    fn version(&mut self, at: &[u8], record: &[u8], goes: &mut Vec<(Cf, Bytes)>) -> Result<(), MvccError> {
+    fn visit_version(&mut self, at: &[u8], record: &[u8], goes: &mut Vec<(Cf, Bytes)>) -> Result<(), MvccError> {
         let Some((user, commit_ts)) = codec::split_versioned(at) else {
             return Err(MvccError::corrupt(at, "too short for a versioned key"));
         };
@@ -125,27 +125,27 @@ impl GcSweep {
             self.key.extend_from_slice(user);
         }
         let kind = Version::decode(user, record)?.kind;
-        let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.decided);
+        let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.passed_visible_version);
         // A kept version becomes garbage once the safe point reaches the key's next newer version. Record that time.
-        if let Some(above) = self.above.take_if(|_| stays) {
-            self.pending(above);
+        if let Some(above) = self.newer_commit_ts.take_if(|_| stays) {
+            self.note_future_garbage(above);
         }
         if commit_ts > self.safe_point {
-            self.above = Some(commit_ts);
+            self.newer_commit_ts = Some(commit_ts);
             if kind != WriteKind::Put {
-                self.pending(commit_ts);
+                self.note_future_garbage(commit_ts);
             }
             return Ok(());
         }
         let key = Bytes::copy_from_slice(at);
         match kind {
-            WriteKind::Put if !self.decided => self.decided = true,
-            WriteKind::Delete if !self.decided && !self.marker_first => {
-                self.decided = true;
-                self.marker = Some(key);
+            WriteKind::Put if !self.passed_visible_version => self.passed_visible_version = true,
+            WriteKind::Delete if !self.passed_visible_version && !self.marker_first => {
+                self.passed_visible_version = true;
+                self.pending_tombstone = Some(key);
             }
             WriteKind::Delete => {
-                self.decided = true;
+                self.passed_visible_version = true;
                 goes.push((Cf::Data, key));
             }
             WriteKind::Put | WriteKind::Lock => goes.push((Cf::Data, key)),
@@ -154,11 +154,11 @@ impl GcSweep {
     }
 
     fn end_key(&mut self, goes: &mut Vec<(Cf, Bytes)>) {
-        goes.extend(self.marker.take().map(|key| (Cf::Data, key)));
-        (self.decided, self.above) = (false, None);
+        goes.extend(self.pending_tombstone.take().map(|key| (Cf::Data, key)));
+        (self.passed_visible_version, self.newer_commit_ts) = (false, None);
     }
 
-    fn pending(&mut self, at: Timestamp) {
+    fn note_future_garbage(&mut self, at: Timestamp) {
         self.next_garbage = Some(self.next_garbage.map_or(at, |earliest| earliest.min(at)));
     }
 }

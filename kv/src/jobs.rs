@@ -42,7 +42,7 @@ pub struct JobScheduler {
     clock: Arc<dyn Clock>,
     /// A mutex that lets one batch run at a time. It contains the pause that is due before the next batch, and the time
     /// at which that pause began.
-    turn: tokio::sync::Mutex<(Duration, Instant)>,
+    batch_gate: tokio::sync::Mutex<(Duration, Instant)>,
     table: Mutex<JobTable>,
 }
 
@@ -50,7 +50,7 @@ pub struct JobScheduler {
 struct JobTable {
     last_id: u64,
     active: BTreeMap<u64, JobStatus>,
-    ended: VecDeque<JobStatus>,
+    finished_jobs: VecDeque<JobStatus>,
 }
 
 /// A running job. It counts as failed if it is dropped before [`Job::end`].
@@ -62,7 +62,7 @@ pub struct Job {
 impl JobScheduler {
     /// Creates a scheduler without jobs.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(JobScheduler { clock, turn: Default::default(), table: Mutex::default() })
+        Arc::new(JobScheduler { clock, batch_gate: Default::default(), table: Mutex::default() })
     }
 
     /// Registers a job. `key` is the first key that it works on, or empty. `total` is the amount of work, for example
@@ -78,7 +78,7 @@ impl JobScheduler {
     /// Returns the last 100 ended jobs, followed by the running ones. Their `store_id` is 0.
     pub fn list(&self) -> Vec<JobStatus> {
         let table = self.table.lock();
-        table.ended.iter().chain(table.active.values()).cloned().collect()
+        table.finished_jobs.iter().chain(table.active.values()).cloned().collect()
     }
 }
 
@@ -114,7 +114,7 @@ impl Job {
     pub async fn batch<T>(&self, work: impl Future<Output = T>) -> T {
         let clock = &self.scheduler.clock;
         self.update(|status| status.set_state(JobState::Queued));
-        let mut turn = self.scheduler.turn.lock().await;
+        let mut turn = self.scheduler.batch_gate.lock().await;
         let mut pause = turn.0.saturating_sub(clock.now().since(turn.1));
         if pause >= LEAST_PAUSE {
             clock.sleep(std::mem::take(&mut pause)).await;
@@ -177,10 +177,10 @@ impl Drop for Job {
             status.set_state(JobState::Failed);
         }
         status.finished_us = self.scheduler.clock.wall_us();
-        if table.ended.len() == HISTORY {
-            table.ended.pop_front();
+        if table.finished_jobs.len() == HISTORY {
+            table.finished_jobs.pop_front();
         }
-        table.ended.push_back(status);
+        table.finished_jobs.push_back(status);
     }
 }
 

@@ -36,11 +36,11 @@ pub struct Latches {
 struct Command {
     /// How many things the command still waits for; it may run at zero. Each key that another command is ahead on
     /// counts as one, and so does each command that has this one in its `followers`.
-    missing: usize,
+    blocker_count: usize,
     hashes: Vec<u64>,
     /// The later commands that must wait for this one even without a common key. This is the case if either of the two
     /// commands latches all keys (`acquire_all`).
-    followers: Vec<CommandId>,
+    dependents: Vec<CommandId>,
 }
 
 /// The hasher of the latch map, whose keys are already hashes (see [`hash`]). It only mixes their bits.
@@ -72,7 +72,7 @@ impl Latches {
             }
         }
         for barrier in &self.barriers {
-            self.commands.get_mut(barrier).expect("a barrier is a command").followers.push(id);
+            self.commands.get_mut(barrier).expect("a barrier is a command").dependents.push(id);
         }
         self.add(id, hashes, missing)
     }
@@ -80,20 +80,20 @@ impl Latches {
     /// Queues a command for the latches of all keys, as needed to change a whole range at once. Returns `true` if it
     /// may run now.
     pub fn acquire_all(&mut self, id: CommandId) -> bool {
-        self.commands.values_mut().for_each(|earlier| earlier.followers.push(id));
+        self.commands.values_mut().for_each(|earlier| earlier.dependents.push(id));
         self.barriers.push(id);
         self.add(id, Vec::new(), self.commands.len())
     }
 
     fn add(&mut self, id: CommandId, hashes: Vec<u64>, missing: usize) -> bool {
-        let before = self.commands.insert(id, Command { missing, hashes, followers: Vec::new() });
+        let before = self.commands.insert(id, Command { blocker_count: missing, hashes, dependents: Vec::new() });
         assert!(before.is_none(), "command {id} takes latches twice");
         missing == 0
     }
 
     /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
-        let Some(Command { hashes, followers: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
+        let Some(Command { hashes, dependents: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
         self.barriers.retain(|barrier| *barrier != id);
         for hash in hashes {
             let Entry::Occupied(mut entry) = self.queues.entry(hash) else { continue };
@@ -107,8 +107,8 @@ impl Latches {
         }
         next.retain(|id| {
             self.commands.get_mut(id).is_some_and(|waiting| {
-                waiting.missing -= 1;
-                waiting.missing == 0
+                waiting.blocker_count -= 1;
+                waiting.blocker_count == 0
             })
         });
         next

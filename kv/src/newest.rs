@@ -34,57 +34,57 @@ use crate::latch;
 const PLACES: usize = 1 << 14;
 
 /// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.
-pub(crate) struct NewestReads {
+pub(crate) struct NewestReadTracker {
     /// The id of this store process, which changes with each restart. It is the first timestamp that the process took
     /// from PD for its commits, and zero until then.
-    life: AtomicU64,
+    process_id: AtomicU64,
     count: AtomicU64,
     /// A hash table of keys. Each slot has the sequence number of the last read of any key that hashes to it.
-    last: Box<[AtomicU64]>,
+    last_read_by_hash: Box<[AtomicU64]>,
 }
 
-impl Default for NewestReads {
+impl Default for NewestReadTracker {
     fn default() -> Self {
         let last = (0..PLACES).map(|_| AtomicU64::new(0)).collect();
-        NewestReads { life: AtomicU64::new(0), count: AtomicU64::new(0), last }
+        NewestReadTracker { process_id: AtomicU64::new(0), count: AtomicU64::new(0), last_read_by_hash: last }
     }
 }
 
-impl NewestReads {
+impl NewestReadTracker {
     /// Records a read of the newest version of `key`. Call it before the read.
-    pub(crate) fn note(&self, key: &[u8]) {
+    pub(crate) fn record_read(&self, key: &[u8]) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.slot_of(key).fetch_max(number, Ordering::SeqCst);
     }
 
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
-    pub(crate) fn note_all(&self) {
+    pub(crate) fn record_read_of_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
-        self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
+        self.last_read_by_hash.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
     }
 
     /// Uses `fresh`, a unique timestamp from PD, as the id of this store process. Only the first call has an effect.
-    pub(crate) fn name_life(&self, fresh: Timestamp) {
-        let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
+    pub(crate) fn init_process_id(&self, fresh: Timestamp) {
+        let _ = self.process_id.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
     /// Returns the id of this store process and its count of reads so far. Responses carry them, and clients send them
     /// back with their commits. Returns `None` until the id is set.
-    pub(crate) fn told(&self) -> Option<wire::NewestReads> {
-        let process_id = self.life.load(Ordering::SeqCst);
+    pub(crate) fn read_counter(&self) -> Option<wire::NewestReads> {
+        let process_id = self.process_id.load(Ordering::SeqCst);
         (process_id != 0).then(|| wire::NewestReads { life: process_id, count: self.count.load(Ordering::SeqCst) })
     }
 
     /// Returns whether one of `keys` may have had a latest-version read since this store reported the read count
     /// `newest_reads`. If `newest_reads` is `None` or dates from before a restart, every recorded read counts.
-    pub(crate) fn any_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
-        let process_id = self.life.load(Ordering::SeqCst);
+    pub(crate) fn was_any_read_since(&self, newest_reads: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
+        let process_id = self.process_id.load(Ordering::SeqCst);
         let known_count = newest_reads.filter(|reads| reads.life == process_id).map_or(0, |reads| reads.count);
         keys.iter().any(|key| self.slot_of(key).load(Ordering::SeqCst) > known_count)
     }
 
     fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
-        &self.last[latch::hash(key) as usize & (PLACES - 1)]
+        &self.last_read_by_hash[latch::hash(key) as usize & (PLACES - 1)]
     }
 }
 
@@ -94,28 +94,28 @@ mod tests {
 
     #[test]
     fn a_read_is_later_than_what_was_told_before_it() {
-        let reads = NewestReads::default();
+        let reads = NewestReadTracker::default();
         let keys = [Bytes::from("a"), Bytes::from("b")];
-        reads.note(b"a");
-        assert_eq!(reads.told(), None, "this life has no name yet");
-        assert!(reads.any_since(None, &keys));
-        reads.name_life(Timestamp(7));
-        reads.name_life(Timestamp(9));
-        let newest_reads = reads.told();
+        reads.record_read(b"a");
+        assert_eq!(reads.read_counter(), None, "this life has no name yet");
+        assert!(reads.was_any_read_since(None, &keys));
+        reads.init_process_id(Timestamp(7));
+        reads.init_process_id(Timestamp(9));
+        let newest_reads = reads.read_counter();
         assert_eq!(newest_reads, Some(wire::NewestReads { life: 7, count: 1 }));
-        assert!(!reads.any_since(newest_reads, &keys));
-        reads.note(b"b");
-        assert!(reads.any_since(newest_reads, &keys) && !reads.any_since(newest_reads, &keys[..1]));
-        assert!(!reads.any_since(reads.told(), &keys));
+        assert!(!reads.was_any_read_since(newest_reads, &keys));
+        reads.record_read(b"b");
+        assert!(reads.was_any_read_since(newest_reads, &keys) && !reads.was_any_read_since(newest_reads, &keys[..1]));
+        assert!(!reads.was_any_read_since(reads.read_counter(), &keys));
     }
 
     #[test]
     fn what_another_life_told_counts_for_nothing() {
-        let reads = NewestReads::default();
-        reads.name_life(Timestamp(7));
-        reads.note(b"a");
+        let reads = NewestReadTracker::default();
+        reads.init_process_id(Timestamp(7));
+        reads.record_read(b"a");
         let before = Some(wire::NewestReads { life: 6, count: 1000 });
-        assert!(reads.any_since(before, &[Bytes::from("a")]));
-        assert!(!reads.any_since(before, &[Bytes::from("b")]));
+        assert!(reads.was_any_read_since(before, &[Bytes::from("a")]));
+        assert!(!reads.was_any_read_since(before, &[Bytes::from("b")]));
     }
 }

@@ -110,11 +110,11 @@ impl SortedRunBuilder {
         }
         let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
         let first = row_at(0).0;
-        let shared = rows(&self.0).fold(first.len(), |shared, (key, _)| shared_len(&first[..shared], key));
+        let shared = rows(&self.0).fold(first.len(), |shared, (key, _)| common_prefix_len(&first[..shared], key));
         let mut start = 0;
         let mut order = Vec::from_iter(rows(&self.0).map(|(key, value)| {
             let end = start + HEADER_LEN + key.len() + value.len();
-            (abbreviated(&key[shared..]), std::mem::replace(&mut start, end))
+            (abbreviated_key(&key[shared..]), std::mem::replace(&mut start, end))
         }));
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0)));
         let (mut sorted, mut last) = (SortedRunBuilder(Vec::with_capacity(self.0.len())), None);
@@ -129,12 +129,12 @@ impl SortedRunBuilder {
 }
 
 /// Length of the common prefix.
-pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 /// An abbreviated key: the first 16 bytes decide most comparisons without a cache miss.
-fn abbreviated(key: &[u8]) -> u128 {
+fn abbreviated_key(key: &[u8]) -> u128 {
     let mut head = [0; 16];
     let len = key.len().min(head.len());
     head[..len].copy_from_slice(&key[..len]);

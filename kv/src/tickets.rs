@@ -18,28 +18,28 @@ const MAX_KEYS: usize = 10_000;
 
 /// The values of one SQL sequence that the leader can still hand out. The commit at `commit_ts` has reserved them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TicketStock {
+pub(crate) struct CachedSequenceValues {
     pub(crate) commit_ts: Timestamp,
     pub(crate) tag: u64,
-    pub(crate) left: u64,
+    pub(crate) remaining: u64,
 }
 
 /// The tickets (cached sequence values) of one store, by key.
 #[derive(Debug, Default)]
-pub(crate) struct TicketTable {
-    stocks: BTreeMap<Bytes, TicketStock>,
+pub(crate) struct SequenceCache {
+    stocks: BTreeMap<Bytes, CachedSequenceValues>,
     /// The highest commit timestamp among the evicted entries. Deposits up to this timestamp are ignored, because they
     /// may be duplicates whose sequence values were already handed out.
-    forgotten: Timestamp,
+    max_evicted_ts: Timestamp,
 }
 
-impl TicketTable {
-    pub(crate) fn deposit(&mut self, key: &[u8], stock: TicketStock) {
+impl SequenceCache {
+    pub(crate) fn deposit(&mut self, key: &[u8], stock: CachedSequenceValues) {
         if self.stocks.len() >= MAX_KEYS {
             let versions = std::mem::take(&mut self.stocks).into_values().map(|stock| stock.commit_ts);
-            self.forgotten = versions.fold(self.forgotten, Timestamp::max);
+            self.max_evicted_ts = versions.fold(self.max_evicted_ts, Timestamp::max);
         }
-        if stock.commit_ts > self.stocks.get(key).map_or(self.forgotten, |stock| stock.commit_ts) {
+        if stock.commit_ts > self.stocks.get(key).map_or(self.max_evicted_ts, |stock| stock.commit_ts) {
             self.stocks.insert(Bytes::copy_from_slice(key), stock);
         }
     }
@@ -51,8 +51,8 @@ impl TicketTable {
         else {
             return 0;
         };
-        let left = stock.left;
-        stock.left = left.saturating_sub(count);
+        let left = stock.remaining;
+        stock.remaining = left.saturating_sub(count);
         left
     }
 }
@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn no_ticket_is_given_twice_or_for_another_version() {
-        let (mut table, stock) = (TicketTable::default(), TicketStock { commit_ts: Timestamp(5), tag: 1, left: 3 });
+        let (mut table, stock) =
+            (SequenceCache::default(), CachedSequenceValues { commit_ts: Timestamp(5), tag: 1, remaining: 3 });
         table.deposit(b"k", stock);
         assert_eq!([(6, 1), (5, 2), (5, 1)].map(|(ts, tag)| table.take(b"k", Timestamp(ts), tag, 2)), [0, 0, 3]);
         table.deposit(b"k", stock);

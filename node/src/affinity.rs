@@ -61,7 +61,7 @@ struct CountingWindow {
     /// The reads that the gateways' own follower replicas have served.
     follower_reads: u64,
     commits: u64,
-    spanning: u64,
+    multi_region_commits: u64,
     /// The primary lock keys of the latest commits that also wrote other regions.
     primaries: Vec<Bytes>,
 }
@@ -85,7 +85,7 @@ pub struct AffinityCounter {
     /// The rule that decides which gateway, if any, counts as the region's main user.
     pub majority: Majority,
     window: CountingWindow,
-    decided: Option<(Instant, Affinity)>,
+    last_affinity: Option<(Instant, Affinity)>,
     term: Option<Term>,
 }
 
@@ -100,12 +100,12 @@ impl CountingWindow {
         self.commits += u64::from(request.commit.is_some());
         if let Some(Commit::Spanning(primary)) = request.commit {
             // Copy the key, which may be a slice that keeps a large request alive.
-            let (at, primary) = (self.spanning as usize % PRIMARIES, Bytes::copy_from_slice(primary));
+            let (at, primary) = (self.multi_region_commits as usize % PRIMARIES, Bytes::copy_from_slice(primary));
             match self.primaries.get_mut(at) {
                 Some(old) => *old = primary,
                 None => self.primaries.push(primary),
             }
-            self.spanning += 1;
+            self.multi_region_commits += 1;
         }
     }
 
@@ -117,7 +117,7 @@ impl CountingWindow {
             }
         };
         let gateway = self.gateways.iter().find(leads);
-        let mostly_span = self.primaries.len() == PRIMARIES && self.spanning * 2 >= self.commits;
+        let mostly_span = self.primaries.len() == PRIMARIES && self.multi_region_commits * 2 >= self.commits;
         Affinity {
             gateway_store: gateway.map_or(0, |(store, _)| store.0),
             primaries: if mostly_span { self.primaries } else { Vec::new() },
@@ -159,19 +159,19 @@ impl AffinityCounter {
         let (before, affinity) =
             (self.current(now).map(|current| current.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
-        self.decided = Some((now, affinity));
+        self.last_affinity = Some((now, affinity));
         is_news
     }
 
     fn current(&self, now: Instant) -> Option<&Affinity> {
-        self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
+        self.last_affinity.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
     /// Returns the SQL gateway that uses the region most and a sample of the region's commits, to be reported to PD.
     /// Counting starts over when the leader's `term` changes, because PD may already have acted on the old counts.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
-            (self.window, self.decided) = Default::default();
+            (self.window, self.last_affinity) = Default::default();
         }
         self.current(now).cloned()
     }

@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Measures the share of the available CPU cores that the process has used lately.
 #[derive(Default)]
 pub struct CpuMeter {
-    began: Option<(Instant, Duration)>,
+    window_start: Option<(Instant, Duration)>,
     percent: u32,
 }
 
@@ -18,10 +18,10 @@ impl CpuMeter {
     /// Returns the usage in the last complete window, from 0 to 100. `used` is the current reading of a
     /// [`crate::CpuProbe`].
     pub fn percent(&mut self, now: Instant, used: Duration) -> u32 {
-        let (since, before) = *self.began.get_or_insert((now, used));
+        let (since, before) = *self.window_start.get_or_insert((now, used));
         if now.since(since) >= WINDOW {
             let share = used.saturating_sub(before).div_duration_f64(now.since(since));
-            (self.began, self.percent) = (Some((now, used)), (share * 100.0).round().min(100.0) as u32);
+            (self.window_start, self.percent) = (Some((now, used)), (share * 100.0).round().min(100.0) as u32);
         }
         self.percent
     }

@@ -44,12 +44,12 @@ impl KvRpc {
     pub async fn answer(&self, request: KvRequest) -> KvResponse {
         let header = request.header.clone().unwrap_or_default();
         if header.cluster_id != self.cluster.0 {
-            return refused(RegionError::cluster_mismatch(self.cluster, ClusterId(header.cluster_id)));
+            return region_error_response(RegionError::cluster_mismatch(self.cluster, ClusterId(header.cluster_id)));
         }
         if header.protocol_version != PROTOCOL_VERSION {
             let spoken = header.protocol_version;
             let message = format!("protocol version {spoken} is not spoken here, {PROTOCOL_VERSION} is");
-            return refused(RegionError { kind: None, message });
+            return region_error_response(RegionError { kind: None, message });
         }
         let counted = RequestSample::of(&request);
         let fragment = match &request.body {
@@ -63,18 +63,18 @@ impl KvRpc {
             match encoded {
                 Ok(bytes) => page.chunk = bytes,
                 Err(e) => {
-                    return refused(RegionError {
+                    return region_error_response(RegionError {
                         kind: None,
                         message: format!("a scan's chunk does not encode: {e}"),
                     });
                 }
             }
         }
-        self.count(counted, &response);
+        self.record_load(counted, &response);
         response
     }
 
-    fn count(&self, counted: Option<RequestSample>, response: &KvResponse) {
+    fn record_load(&self, counted: Option<RequestSample>, response: &KvResponse) {
         let chunk = match &response.body {
             Some(Body::Scan(page)) => page.chunk.len(),
             _ => 0,
@@ -86,7 +86,7 @@ impl KvRpc {
 
     /// Runs `read_cache`, a read of this store's row cache that begins at `key`, and counts it. `bytes` measures its
     /// result. A traced statement gets `None`, so that its reads are calls with spans.
-    fn cached<T>(
+    fn read_row_cache<T>(
         &self,
         read: CachedRead,
         key: &Bytes,
@@ -105,7 +105,7 @@ impl KvRpc {
         Some(result)
     }
 
-    async fn remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
+    async fn call_remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let unreachable = |reason: String| RpcError::Unreachable(store, reason);
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
@@ -142,7 +142,7 @@ fn span_name(request: &KvRequest) -> String {
     name.0
 }
 
-fn refused(error: RegionError) -> KvResponse {
+fn region_error_response(error: RegionError) -> KvResponse {
     KvResponse { region_error: Some(error), ..KvResponse::default() }
 }
 
@@ -161,20 +161,20 @@ impl Rpc for KvRpc {
         if store == self.store {
             let counted = RequestSample::of(&request);
             let reply = self.service.call(request).instrument(span).await;
-            self.count(counted, &reply.response);
+            self.record_load(counted, &reply.response);
             return Ok(reply);
         }
-        Box::pin(self.remote(store, request)).instrument(span).await
+        Box::pin(self.call_remote(store, request)).instrument(span).await
     }
     fn local_store(&self) -> Option<StoreId> {
         Some(self.store)
     }
     fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();
-        self.cached(read, keys.first()?, || self.service.get_cached(read, keys), bytes)
+        self.read_row_cache(read, keys.first()?, || self.service.get_cached(read, keys), bytes)
     }
     fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
         let bytes = |(rows, _): &CachedPage| rows.buffer().len();
-        self.cached(read, &span.start, || self.service.scan_cached(read, span, limit, reverse), bytes)
+        self.read_row_cache(read, &span.start, || self.service.scan_cached(read, span, limit, reverse), bytes)
     }
 }

@@ -43,15 +43,15 @@ const LEAST_TIMESTAMPS_PER_S: u64 = 200;
 
 #[derive(Default)]
 struct Meter {
-    since: Option<Instant>,
-    touched: Option<Instant>,
-    counted: RegionLoad,
+    window_start: Option<Instant>,
+    last_request_at: Option<Instant>,
+    window_load: RegionLoad,
     average: RegionLoad,
     /// The sampled keys of recent requests, oldest first.
     samples: VecDeque<Sample>,
     /// The number of requests so far that named a key. A hash of this count decides whether a request's key is sampled.
-    keyed: u64,
-    tally: AffinityCounter,
+    keyed_requests: u64,
+    affinity: AffinityCounter,
     /// On a follower: the reads of this node's gateway that the leader has not been told of yet.
     follower_reads: u32,
 }
@@ -61,9 +61,9 @@ impl Meter {
     fn sample(&mut self, sample: Sample) {
         let rate = self.average.reads_per_s + self.average.writes_per_s;
         let one_of = (rate * WINDOW.as_secs() / SAMPLES as u64).max(1);
-        self.keyed = self.keyed.wrapping_add(1);
+        self.keyed_requests = self.keyed_requests.wrapping_add(1);
         // Fibonacci hashing: multiplying by 2^64 / the golden ratio scatters consecutive numbers evenly.
-        if !(self.keyed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(one_of) {
+        if !(self.keyed_requests.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(one_of) {
             return;
         }
         if self.samples.len() == SAMPLES {
@@ -77,12 +77,12 @@ impl Meter {
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
     /// The regions whose main user (the SQL gateway that sends most requests) has changed since the last report to PD.
-    news: Mutex<BTreeSet<RegionId>>,
+    affinity_changes: Mutex<BTreeSet<RegionId>>,
 }
 
 impl Default for LoadMeter {
     fn default() -> Self {
-        LoadMeter { shards: std::array::from_fn(|_| Mutex::default()), news: Mutex::default() }
+        LoadMeter { shards: std::array::from_fn(|_| Mutex::default()), affinity_changes: Mutex::default() }
     }
 }
 
@@ -165,9 +165,9 @@ impl LoadMeter {
             return;
         }
         let meter = shard.entry(request.region).or_default();
-        meter.since.get_or_insert(now);
-        meter.touched = Some(now);
-        let counted = &mut meter.counted;
+        meter.window_start.get_or_insert(now);
+        meter.last_request_at = Some(now);
+        let counted = &mut meter.window_load;
         if request.write {
             counted.writes_per_s += 1;
             counted.write_bytes_per_s += request.bytes;
@@ -178,12 +178,12 @@ impl LoadMeter {
         if let Some(sample) = request.sample {
             meter.sample(sample);
         }
-        meter.tally.add_follower_reads(request.follower_reads);
+        meter.affinity.add_follower_reads(request.follower_reads);
         let commit = request.prewrite.as_ref().map(|primary| primary.as_ref().map_or(Commit::Here, Commit::Spanning));
         if let Some(gateway) = request.gateway
-            && meter.tally.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
+            && meter.affinity.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
         {
-            self.news.lock().insert(request.region);
+            self.affinity_changes.lock().insert(request.region);
         }
     }
 
@@ -206,38 +206,38 @@ impl LoadMeter {
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
         let request = affinity::Request { gateway, count: count.into(), commit: None };
         let mut shard = self.shard(PD_REGION).lock();
-        let tally = &mut shard.entry(PD_REGION).or_default().tally;
+        let tally = &mut shard.entry(PD_REGION).or_default().affinity;
         tally.majority = affinity::Majority::Relative;
         let is_news = tally.count(now, &request, LEAST_TIMESTAMPS_PER_S);
         drop(shard);
         if is_news {
-            self.news.lock().insert(PD_REGION);
+            self.affinity_changes.lock().insert(PD_REGION);
         }
     }
 
     /// Returns the regions whose affinity (the gateway that uses them most) has changed since the last call.
     pub fn take_news(&self) -> BTreeSet<RegionId> {
-        std::mem::take(&mut self.news.lock())
+        std::mem::take(&mut self.affinity_changes.lock())
     }
 
     /// Returns the affinity of a region that this store leads in `term`: which SQL gateway uses the region most, and
     /// which other regions it commits with. PD places the region's leader accordingly.
     pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
-        self.shard(region).lock().get_mut(&region)?.tally.affinity(now, term)
+        self.shard(region).lock().get_mut(&region)?.affinity.affinity(now, term)
     }
 
     /// A region's load, per second.
     pub fn load(&self, now: Instant, region: RegionId) -> Option<RegionLoad> {
         let mut shard = self.shard(region).lock();
         let meter = shard.get_mut(&region)?;
-        if meter.touched.is_some_and(|at| now.since(at) > FORGET_AFTER) {
+        if meter.last_request_at.is_some_and(|at| now.since(at) > FORGET_AFTER) {
             shard.remove(&region);
             return None;
         }
-        let since = meter.since?;
+        let since = meter.window_start?;
         let elapsed = now.since(since);
         if elapsed >= WINDOW {
-            let (counted, old) = (std::mem::take(&mut meter.counted), meter.average);
+            let (counted, old) = (std::mem::take(&mut meter.window_load), meter.average);
             let blend =
                 |new: u64, old: u64| (new as f64 / elapsed.as_secs_f64() / 2.0 + old as f64 / 2.0).round() as u64;
             meter.average = RegionLoad {
@@ -246,7 +246,7 @@ impl LoadMeter {
                 read_bytes_per_s: blend(counted.read_bytes_per_s, old.read_bytes_per_s),
                 write_bytes_per_s: blend(counted.write_bytes_per_s, old.write_bytes_per_s),
             };
-            meter.since = Some(now);
+            meter.window_start = Some(now);
         }
         (meter.average != RegionLoad::default()).then_some(meter.average)
     }

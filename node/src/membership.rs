@@ -54,13 +54,13 @@ pub enum FoundingOutcome {
     Newcomer,
 }
 
-struct State {
+struct BootstrapState {
     founding: FoundingState,
     identity: Identity,
 }
 
-impl State {
-    fn hold(&mut self, record: FoundingRecord) -> Result<(), EngineError> {
+impl BootstrapState {
+    fn persist_record(&mut self, record: FoundingRecord) -> Result<(), EngineError> {
         self.identity.hold(record.clone())?;
         self.founding.synced(record);
         Ok(())
@@ -76,7 +76,7 @@ impl State {
 /// under a mutex, so that the node cannot agree to two different clusters concurrently.
 pub struct Membership {
     address: String,
-    state: Mutex<State>,
+    state: Mutex<BootstrapState>,
 }
 
 /// The next bootstrap action, which is decided under the state mutex and performed after releasing it.
@@ -94,7 +94,7 @@ impl Membership {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (record, started) = (identity.record.clone(), identity.store.is_some());
         let founding = FoundingState::new(me, join, proposal, record, started);
-        Membership { address, state: Mutex::new(State { founding, identity }) }
+        Membership { address, state: Mutex::new(BootstrapState { founding, identity }) }
     }
 
     /// Returns this node's gRPC address, as other nodes know it.
@@ -165,7 +165,7 @@ impl Membership {
         let taken = match &request.record {
             None => Err("no record in the message".to_string()),
             Some(record) => state.founding.accept(record).and_then(|new| {
-                let hold_result = if new { state.hold(record.clone()) } else { Ok(()) };
+                let hold_result = if new { state.persist_record(record.clone()) } else { Ok(()) };
                 hold_result.map_err(|e| format!("{} could not sync the record: {e}", self.address))
             }),
         };
@@ -191,7 +191,7 @@ impl Membership {
         }
         let (mut last_message, mut rounds) = (String::new(), 0);
         loop {
-            let answers = self.ask_all(rpc, clock, Vec::new()).await;
+            let answers = self.probe_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
                 NextAction::Again => continue,
                 NextAction::Done(founded) => return Ok(founded),
@@ -216,7 +216,7 @@ impl Membership {
             Step::Wait(reason) => NextAction::Wait(reason),
             Step::Sync(record) => {
                 tracing::info!(address = self.address, cluster = %format!("{:x}", record.cluster_id), "holds the founding record");
-                state.hold(record)?;
+                state.persist_record(record)?;
                 NextAction::Again
             }
             Step::Hand(to, reason) => match state.identity.record.clone() {
@@ -236,7 +236,7 @@ impl Membership {
                     "the founding record does not name this data directory: it joins as a new store"
                 );
                 if state.identity.record.is_none() {
-                    state.hold(record)?;
+                    state.persist_record(record)?;
                 }
                 NextAction::Done(FoundingOutcome::Newcomer)
             }
@@ -245,7 +245,12 @@ impl Membership {
     }
 
     /// Probes the founders, and those addresses of `others` that are not this node's.
-    pub(crate) async fn ask_all(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, mut others: Vec<String>) -> ProbeResults {
+    pub(crate) async fn probe_all(
+        &self,
+        rpc: &dyn NodeRpc,
+        clock: &dyn Clock,
+        mut others: Vec<String>,
+    ) -> ProbeResults {
         let (question, targets) = {
             let state = self.state.lock();
             (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
@@ -287,7 +292,7 @@ impl Membership {
         on_results: impl Fn(&ProbeResults) + Send,
     ) -> Option<String> {
         loop {
-            let answers = self.ask_all(rpc, clock, Vec::new()).await;
+            let answers = self.probe_all(rpc, clock, Vec::new()).await;
             on_results(&answers);
             let stray = self.state.lock().founding.stray(&answers);
             if stray.is_some() || answers.iter().all(|(_, answer)| answer.is_ok()) {

@@ -37,7 +37,7 @@ use crate::{
     gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
     kv_rpc::KvRpc,
-    links::{LinkMonitor, LinkStatus, Peers},
+    links::{LinkMonitor, LinkStatus, MonitoredCluster},
     load::LoadMeter,
     membership::FoundingOutcome,
     operator_steps::StepRunner,
@@ -62,7 +62,7 @@ const REGISTER_RETRY: Duration = Duration::from_secs(1);
 /// The retry interval of `outlive`, which makes all stores reject requests that this node sent before its restart.
 const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 
-/// The maximum number of entries in `Node::refused`, which keeps refused Raft traffic from being logged repeatedly. The
+/// The maximum number of entries in `Node::refusal_reasons`, which keeps refused Raft traffic from being logged repeatedly. The
 /// limit bounds the memory that messages with forged store ids can use.
 const REFUSED_SENDERS_AT_MOST: usize = 1_000;
 
@@ -164,11 +164,11 @@ pub struct Node {
     running: OnceLock<RunningNode>,
     /// The last reason for refusing each sender's Raft messages, so that it is logged once and not at every
     /// reconnection.
-    refused: Mutex<BTreeMap<u64, String>>,
+    refusal_reasons: Mutex<BTreeMap<u64, String>>,
     /// Set when the node starts to transfer its leaderships before it stops.
     stopping: Arc<AtomicBool>,
     /// Set to the reason once the node must stop.
-    end: watch::Sender<Option<String>>,
+    stop_reason: watch::Sender<Option<String>>,
 }
 
 /// The parts of a node that exist once it is in a cluster.
@@ -183,7 +183,7 @@ struct RunningNode {
     load: Arc<LoadMeter>,
     sizes: Arc<RegionSizes>,
     verifier: Arc<Verifier>,
-    verified: Arc<VerifyCounts>,
+    verify_counts: Arc<VerifyCounts>,
     public_kv: PublicKv,
     old_versions: Arc<OldVersions>,
 }
@@ -218,9 +218,9 @@ impl Node {
             membership: Arc::new(membership),
             book: Arc::default(),
             running: OnceLock::new(),
-            refused: Mutex::default(),
+            refusal_reasons: Mutex::default(),
             stopping: Arc::default(),
-            end: watch::Sender::new(None),
+            stop_reason: watch::Sender::new(None),
         }))
     }
 
@@ -231,12 +231,16 @@ impl Node {
         let no_record = || StartError::Refused("this node holds no founding record".into());
         let record = self.membership.record().ok_or_else(no_record)?;
         let regions = record::regions(&record).map_err(StartError::Refused)?;
-        let pd = self.find_pd(&record, &regions[0])?;
+        let pd = self.new_pd_client(&record, &regions[0])?;
         let cluster = ClusterId(record.cluster_id);
         if let Some(links) = self.drivers.links.clone() {
             // A new node may need a relay to register with PD.
-            let peers =
-                Peers { cluster, own_address: self.config.address.clone(), book: self.book.clone(), pd: pd.clone() };
+            let peers = MonitoredCluster {
+                cluster,
+                own_address: self.config.address.clone(),
+                book: self.book.clone(),
+                pd: pd.clone(),
+            };
             self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
         }
         let Drivers { rpc, clock, .. } = self.drivers.clone();
@@ -270,7 +274,7 @@ impl Node {
         Ok(())
     }
 
-    fn find_pd(&self, record: &FoundingRecord, founded: &proto::Region) -> Result<PdClient, StartError> {
+    fn new_pd_client(&self, record: &FoundingRecord, founded: &proto::Region) -> Result<PdClient, StartError> {
         let (remembered, addresses) = self.membership.remembered().map_err(FoundingError::Engine)?;
         self.book.update(&record.founders);
         self.book.update(&addresses);
@@ -288,7 +292,7 @@ impl Node {
     /// Registers this node with PD as a new store, and returns the assigned store id. Retries while PD is unavailable.
     async fn register(&self, pd: &PdClient) -> Result<StoreId, StartError> {
         loop {
-            match pd.register(self.record(0), self.membership.predecessors()).await {
+            match pd.register(self.store_record(0), self.membership.predecessors()).await {
                 Ok(registered) => {
                     self.drivers.version.learn(registered.version).map_err(StartError::Refused)?;
                     let store = StoreId(registered.store_id);
@@ -305,7 +309,7 @@ impl Node {
     }
 
     /// Returns this store's description for PD: its id, UUID, addresses and labels.
-    fn record(&self, id: u64) -> wire::Store {
+    fn store_record(&self, id: u64) -> wire::Store {
         wire::Store {
             id,
             address: self.config.address.clone(),
@@ -387,7 +391,7 @@ impl Node {
             load,
             sizes,
             verifier,
-            verified,
+            verify_counts: verified,
             public_kv,
             old_versions,
         })
@@ -408,7 +412,7 @@ impl Node {
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,
-            record: self.record(running.sender.store.0),
+            record: self.store_record(running.sender.store.0),
             store: running.store.clone(),
             pd: running.pd.clone(),
             book: self.book.clone(),
@@ -419,7 +423,7 @@ impl Node {
             old_versions: running.old_versions.clone(),
             steps,
             stopping: self.stopping.clone(),
-            end: self.end.clone(),
+            end: self.stop_reason.clone(),
         });
         if !self.config.verify_every.is_zero() {
             let rounds = PeriodicVerifier {
@@ -427,12 +431,12 @@ impl Node {
                 role: running.role.clone(),
                 every: self.config.verify_every,
                 clock: self.drivers.clock.clone(),
-                counts: running.verified.clone(),
+                counts: running.verify_counts.clone(),
             };
             self.drivers.spawn.spawn(Box::pin(rounds.run()));
         }
         let (client, pd, clock) = (running.client.clone(), running.pd.clone(), self.drivers.clock.clone());
-        self.drivers.spawn.spawn(Box::pin(outlive(client, pd, clock)));
+        self.drivers.spawn.spawn(Box::pin(fence_previous_processes(client, pd, clock)));
         self.drivers.spawn.spawn(Box::pin(running.role.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
@@ -441,7 +445,7 @@ impl Node {
         self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
-        self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
+        self.drivers.spawn.spawn(Box::pin(self.clone().refresh_addresses()));
         if self.is_rebuilding() {
             let (membership, pd, clock) = (self.membership.clone(), running.pd.clone(), self.drivers.clock.clone());
             self.drivers.spawn.spawn(Box::pin(replacement::remove_predecessors(membership, pd, clock)));
@@ -450,23 +454,23 @@ impl Node {
 
     /// Probes the `--join` addresses to learn the other nodes' current addresses. Stops this node if one of those nodes
     /// belongs to another cluster.
-    async fn look_around(self: Arc<Self>) {
+    async fn refresh_addresses(self: Arc<Self>) {
         let on_results = |answers: &ProbeResults| {
             for (address, answer) in answers {
                 if let Ok(answer) = answer {
-                    self.seen_at(&answer.uuid, answer.boot_id, address);
+                    self.record_address(&answer.uuid, answer.boot_id, address);
                 }
             }
         };
         let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock, on_results).await;
         if let Some(reason) = stray {
             tracing::error!(reason, "this node must stop");
-            self.end.send_replace(Some(reason));
+            self.stop_reason.send_replace(Some(reason));
         }
     }
 
     /// Records another node's current address. The addresses known from bootstrap or from PD may be older.
-    fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) {
+    fn record_address(&self, uuid: &[u8], boot_id: u64, address: &str) {
         if self.book.seen_at(uuid, boot_id, address) {
             tracing::info!(address, "a store has moved");
             if let Err(error) = self.membership.remember_addresses(&self.book.records()) {
@@ -481,7 +485,7 @@ impl Node {
 
     /// Completes with the reason when the node must stop: `--join` names another cluster, or its store was removed.
     pub async fn must_end(&self) -> String {
-        let mut end = self.end.subscribe();
+        let mut end = self.stop_reason.subscribe();
         loop {
             if let Some(reason) = end.borrow_and_update().clone() {
                 return reason;
@@ -504,7 +508,7 @@ impl Node {
 /// Makes all stores reject delayed requests that this node sent before it restarted, retrying until every store has
 /// confirmed. PD can then end the SQL catalog leases that the node held before the restart, without waiting for them to
 /// expire.
-async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
+async fn fence_previous_processes(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {
             Ok(true) => return pd.has_outlived(),
@@ -585,7 +589,7 @@ impl Node {
     }
     /// Returns the outcome counters of the background checks that compare replicas; `None` until the node has started.
     pub fn verify_counts(&self) -> Option<Arc<VerifyCounts>> {
-        self.running.get().map(|r| r.verified.clone())
+        self.running.get().map(|r| r.verify_counts.clone())
     }
     /// Returns the counters of this node's garbage collection; `None` before the node has started.
     pub fn gc_counts(&self) -> Option<Arc<GcCounts>> {
@@ -619,7 +623,7 @@ impl Node {
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let answer = self.membership.probe(request);
         if answer.refusal.is_empty() {
-            self.seen_at(&request.uuid, request.boot_id, &request.address);
+            self.record_address(&request.uuid, request.boot_id, &request.address);
         }
         let candidates = self.running.get().into_iter().flat_map(|running| running.pd.candidates());
         ProbeResponse {
@@ -691,7 +695,7 @@ impl Node {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         let too_old = || self.drivers.version.current().check_peer(frame.max_version).err();
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &frame).or_else(too_old) {
-            let mut refused = self.refused.lock();
+            let mut refused = self.refusal_reasons.lock();
             if refused.len() < REFUSED_SENDERS_AT_MOST
                 && refused.insert(frame.from_store, reason.clone()).as_ref() != Some(&reason)
             {

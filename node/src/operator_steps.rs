@@ -35,17 +35,17 @@ const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
 /// The failure of a step of a PD operator, such as a split or a leader transfer.
 struct FailedStep {
     reason: String,
-    again: bool,
+    retryable: bool,
 }
 
 impl From<AdminError> for FailedStep {
     fn from(error: AdminError) -> Self {
-        FailedStep { again: !matches!(error, AdminError::Refused(_)), reason: error.to_string() }
+        FailedStep { retryable: !matches!(error, AdminError::Refused(_)), reason: error.to_string() }
     }
 }
 
 fn refused(reason: impl Into<String>) -> FailedStep {
-    FailedStep { reason: reason.into(), again: false }
+    FailedStep { reason: reason.into(), retryable: false }
 }
 
 /// Runs the steps of PD's operators, such as splits and leader transfers, on this node's store.
@@ -62,7 +62,7 @@ pub struct StepRunner {
     running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
     failures: Mutex<Vec<StepFailure>>,
     /// Counts the scheduling steps from PD that this store has finished. Each increment triggers a heartbeat to PD.
-    ended: watch::Sender<u64>,
+    finished_steps: watch::Sender<u64>,
 }
 
 impl StepRunner {
@@ -79,12 +79,23 @@ impl StepRunner {
         let (running, failures) = (Mutex::default(), Mutex::default());
         let (warm_up, ended) =
             (WarmUp::new(service.clone(), client, clock.clone(), spawn.clone()), watch::Sender::new(0));
-        Arc::new(StepRunner { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
+        Arc::new(StepRunner {
+            store,
+            service,
+            warm_up,
+            engine,
+            load,
+            clock,
+            spawn,
+            running,
+            failures,
+            finished_steps: ended,
+        })
     }
 
     /// Returns a receiver that is notified whenever this store finishes a scheduling step from PD, such as a split.
     pub fn ended(&self) -> watch::Receiver<u64> {
-        self.ended.subscribe()
+        self.finished_steps.subscribe()
     }
 
     /// Returns and clears the failures of PD's scheduling steps since the last call, to be reported to PD.
@@ -111,19 +122,19 @@ impl StepRunner {
 
     async fn run(&self, region: RegionId, step: RegionStep) {
         let (operator_id, index) = (step.operator_id, step.index);
-        let result = self.carry_out(region, step).await;
+        let result = self.execute_step(region, step).await;
         self.running.lock().remove(&region);
-        if let Err(FailedStep { reason, again }) = result {
+        if let Err(FailedStep { reason, retryable: again }) = result {
             tracing::info!(operator = operator_id, step = index, region = region.0, reason, "a step did not succeed");
             let mut failures = self.failures.lock();
             if failures.len() < FAILURES_MAX {
                 failures.push(StepFailure { operator_id, index, region_id: region.0, reason, again });
             }
         }
-        self.ended.send_modify(|n| *n += 1);
+        self.finished_steps.send_modify(|n| *n += 1);
     }
 
-    async fn carry_out(&self, region: RegionId, step: RegionStep) -> Result<(), FailedStep> {
+    async fn execute_step(&self, region: RegionId, step: RegionStep) -> Result<(), FailedStep> {
         let epoch = step.epoch.ok_or_else(|| refused("a step without its region's epoch"))?.into();
         let target = Target { region, epoch, term: None };
         match step.kind {
@@ -171,7 +182,7 @@ impl StepRunner {
         let region = self.region(target)?;
         let keys = match SplitBy::try_from(step.by) {
             Ok(SplitBy::Keys) => step.keys,
-            Ok(SplitBy::Size) => self.keys_by_size(&region, step.ids.len()).await?,
+            Ok(SplitBy::Size) => self.split_keys_by_size(&region, step.ids.len()).await?,
             Ok(SplitBy::Load) => {
                 split_keys::by_load(&region.range, &self.load.samples(region.id)).into_iter().collect()
             }
@@ -192,7 +203,7 @@ impl StepRunner {
         Ok(())
     }
 
-    async fn keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, FailedStep> {
+    async fn split_keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, FailedStep> {
         let failed = |error: EngineError| refused(error.to_string());
         let mut outliner = SizeHistogramBuilder::new(&*self.engine, &region.range, cuts + 1).map_err(failed)?;
         while outliner.advance(&*self.engine).map_err(failed)? {

@@ -36,14 +36,14 @@ pub struct RegionSize {
 }
 
 #[derive(Default)]
-struct State {
+struct SizeCache {
     round: u64,
     sizes: BTreeMap<RegionId, RegionSize>,
 }
 
 /// The sizes of a store's regions.
 #[derive(Default)]
-pub struct RegionSizes(Mutex<State>);
+pub struct RegionSizes(Mutex<SizeCache>);
 
 impl RegionSizes {
     /// Measures a few of the regions in `led_regions` that have changed since their last measurement, the least
@@ -89,7 +89,7 @@ impl RegionSizes {
 fn measure(store: &StoreHandle, engine: &dyn Engine, region: &Region) -> Result<(u64, u64), EngineError> {
     let bytes = store.approximate_bytes(&region.range)?;
     let (mut records, mut seen, mut all) = (0, 0, true);
-    walk(engine, &region.range, |_, size| {
+    for_each_version(engine, &region.range, |_, size| {
         records += 1;
         seen += size;
         all = if bytes < READ_BYTES { seen < READ_BYTES } else { records < RECORDS };
@@ -105,7 +105,7 @@ fn user_key(engine_key: &[u8]) -> &[u8] {
 
 /// Calls `next` with the user key and byte size of each MVCC version in `range`, in key order, until it returns false.
 /// Returns the engine key at which to resume, or `None` at the end of the range.
-fn walk(
+fn for_each_version(
     engine: &dyn Engine,
     range: &KeyRange,
     mut next: impl FnMut(&[u8], u64) -> bool,
@@ -137,7 +137,7 @@ const SPANS_OF_A_PART: u64 = 32;
 /// takes a few hundred seeks, however many records there are.
 pub struct SizeHistogramBuilder {
     /// A stack of the key ranges that are not in the histogram yet. The range with the lowest keys is on top.
-    rest: Vec<KeyRange>,
+    pending_ranges: Vec<KeyRange>,
     /// Maximum estimated bytes of a histogram bucket; `None` if the region is scanned instead of estimated.
     span_bytes: Option<u64>,
     /// The histogram, which is complete once [`SizeHistogramBuilder::advance`] has returned `false`.
@@ -149,32 +149,32 @@ impl SizeHistogramBuilder {
     pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
         let bytes = engine.approximate_size(&range.start, &range.end)?;
         let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
-        Ok(SizeHistogramBuilder { rest: vec![range.clone()], span_bytes, outline: SizeHistogram::default() })
+        Ok(SizeHistogramBuilder { pending_ranges: vec![range.clone()], span_bytes, outline: SizeHistogram::default() })
     }
 
     /// Adds the next part of the region to the size histogram, doing a few milliseconds of work. Returns whether more
     /// is left.
     pub fn advance(&mut self, engine: &dyn Engine) -> Result<bool, EngineError> {
         match self.span_bytes {
-            Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate(engine, most))?,
+            Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate_next_range(engine, most))?,
             None => self.read_page(engine)?,
         }
-        Ok(!self.rest.is_empty())
+        Ok(!self.pending_ranges.is_empty())
     }
 
     fn read_page(&mut self, engine: &dyn Engine) -> Result<(), EngineError> {
-        let (Some(range), mut read) = (self.rest.pop(), 0) else { return Ok(()) };
-        let next = walk(engine, &range, |key, bytes| {
+        let (Some(range), mut read) = (self.pending_ranges.pop(), 0) else { return Ok(()) };
+        let next = for_each_version(engine, &range, |key, bytes| {
             self.outline.push(key, bytes);
             read += bytes;
             read < PAGE_BYTES
         })?;
-        self.rest.extend(next.map(|start| KeyRange::new(start, range.end)));
+        self.pending_ranges.extend(next.map(|start| KeyRange::new(start, range.end)));
         Ok(())
     }
 
-    fn estimate(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
-        let (Some(range), snapshot) = (self.rest.pop(), engine.snapshot()) else { return Ok(()) };
+    fn estimate_next_range(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
+        let (Some(range), snapshot) = (self.pending_ranges.pop(), engine.snapshot()) else { return Ok(()) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
         if !cursor.seek_to_first()? {
             return Ok(());
@@ -185,7 +185,9 @@ impl SizeHistogramBuilder {
         // them.
         let bytes = engine.approximate_size(&first, &[last, &[0][..]].concat())?;
         match split_keys::between(&first, last).filter(|_| bytes > most) {
-            Some(key) => self.rest.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)]),
+            Some(key) => {
+                self.pending_ranges.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)])
+            }
             None => self.outline.push(user_key(&first), bytes),
         }
         Ok(())

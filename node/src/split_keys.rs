@@ -83,18 +83,18 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 struct SplitKeyFinder {
     range: KeyRange,
     /// The target size of each region that results from the split, in bytes.
-    part: u64,
+    part_bytes: u64,
     /// Maximum number of split keys.
-    most: usize,
-    seen: u64,
-    cuts: Vec<Bytes>,
+    max_split_keys: usize,
+    scanned_bytes: u64,
+    split_keys: Vec<Bytes>,
     /// The table or index boundary that is closest so far to the ideal split point, as (distance in bytes, key).
     /// Splitting at such a boundary is preferred.
-    border: Option<(u64, Bytes)>,
+    nearest_boundary: Option<(u64, Bytes)>,
     /// The first key at which the current part has reached its target size. It becomes the split key unless there is a
     /// table or index boundary nearby.
-    at: Option<Bytes>,
-    last: Option<Bytes>,
+    candidate_key: Option<Bytes>,
+    last_key: Option<Bytes>,
 }
 
 impl SplitKeyFinder {
@@ -103,68 +103,68 @@ impl SplitKeyFinder {
         let part = (total / parts.max(1) as u64).max(1);
         SplitKeyFinder {
             range,
-            part,
-            most: parts.saturating_sub(1),
-            seen: 0,
-            cuts: vec![],
-            border: None,
-            at: None,
-            last: None,
+            part_bytes: part,
+            max_split_keys: parts.saturating_sub(1),
+            scanned_bytes: 0,
+            split_keys: vec![],
+            nearest_boundary: None,
+            candidate_key: None,
+            last_key: None,
         }
     }
 
-    fn target(&self) -> u64 {
-        self.part * (self.cuts.len() as u64 + 1)
+    fn target_bytes(&self) -> u64 {
+        self.part_bytes * (self.split_keys.len() as u64 + 1)
     }
 
     /// Adds `bytes` of data that start at `key`, in key order. Returns `false` once all split keys have been found.
     fn push(&mut self, key: &[u8], bytes: u64) -> bool {
-        if self.cuts.len() >= self.most {
+        if self.split_keys.len() >= self.max_split_keys {
             return false;
         }
-        let tolerance = self.part / BORDER_TOLERANCE;
-        let new_key = self.last.as_deref() != Some(key);
+        let tolerance = self.part_bytes / BORDER_TOLERANCE;
+        let new_key = self.last_key.as_deref() != Some(key);
         if new_key {
-            if let Some(border) = self.border_before(key) {
-                let distance = self.seen.abs_diff(self.target());
-                if distance <= tolerance && self.border.as_ref().is_none_or(|(best, _)| distance < *best) {
-                    self.border = Some((distance, border));
+            if let Some(border) = self.boundary_before(key) {
+                let distance = self.scanned_bytes.abs_diff(self.target_bytes());
+                if distance <= tolerance && self.nearest_boundary.as_ref().is_none_or(|(best, _)| distance < *best) {
+                    self.nearest_boundary = Some((distance, border));
                 }
             }
-            if self.at.is_none() && self.seen >= self.target() {
-                self.at = Some(Bytes::copy_from_slice(key));
+            if self.candidate_key.is_none() && self.scanned_bytes >= self.target_bytes() {
+                self.candidate_key = Some(Bytes::copy_from_slice(key));
             }
-            self.last = Some(Bytes::copy_from_slice(key));
+            self.last_key = Some(Bytes::copy_from_slice(key));
         }
-        self.seen += bytes;
-        if self.seen >= self.target() + tolerance {
-            self.cut();
+        self.scanned_bytes += bytes;
+        if self.scanned_bytes >= self.target_bytes() + tolerance {
+            self.emit_split_key();
         }
-        self.cuts.len() < self.most
+        self.split_keys.len() < self.max_split_keys
     }
 
     /// Returns all split keys, in ascending order.
     fn finish(mut self) -> Vec<Bytes> {
-        if self.cuts.len() < self.most {
-            self.cut();
+        if self.split_keys.len() < self.max_split_keys {
+            self.emit_split_key();
         }
-        self.cuts
+        self.split_keys
     }
 
-    fn cut(&mut self) {
-        let border = self.border.take().map(|(_, key)| key);
-        let Some(key) = border.or(self.at.take()) else { return };
-        self.at = None;
-        let behind = self.cuts.last().unwrap_or(&self.range.start);
+    fn emit_split_key(&mut self) {
+        let border = self.nearest_boundary.take().map(|(_, key)| key);
+        let Some(key) = border.or(self.candidate_key.take()) else { return };
+        self.candidate_key = None;
+        let behind = self.split_keys.last().unwrap_or(&self.range.start);
         if key > *behind && self.range.contains(&key) {
-            self.cuts.push(key);
+            self.split_keys.push(key);
         }
     }
 
     /// Returns the table or index boundary between the previous key and `key`, if there is one.
-    fn border_before(&self, key: &[u8]) -> Option<Bytes> {
+    fn boundary_before(&self, key: &[u8]) -> Option<Bytes> {
         let (space, table, index, _) = keyspace::split_prefix(key)?;
-        let before = self.last.as_deref().and_then(keyspace::split_prefix);
+        let before = self.last_key.as_deref().and_then(keyspace::split_prefix);
         let border = match before {
             Some((s, t, i, _)) if (s, t, i) == (space, table, index) => return None,
             Some((s, t, ..)) if (s, t) == (space, table) => keyspace::index_prefix(space, table, index),
@@ -178,13 +178,13 @@ impl SplitKeyFinder {
 /// Returns a split key that halves the region's load, judged by the sampled requests (oldest first). Returns `None` if
 /// there is no such key, or there are too few samples.
 pub fn by_load(range: &KeyRange, samples: &[Sample]) -> Option<Bytes> {
-    let border = middle(range, samples.iter().map(|sample| sample.first.clone()).collect())?;
+    let border = median_split_key(range, samples.iter().map(|sample| sample.first.clone()).collect())?;
     let commits = Vec::from_iter(samples.iter().filter_map(|sample| Some((&sample.first, sample.last.as_ref()?))));
     let spanning = commits.iter().filter(|(first, last)| **first < border && border <= **last).count();
     (spanning * SPANNING_PART <= commits.len()).then_some(border)
 }
 
-fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
+fn median_split_key(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
     samples.retain(|key| range.contains(key));
     let count = samples.len();
     if count < SAMPLES_MIN {
@@ -275,18 +275,18 @@ mod tests {
     fn load_divides_at_the_median_unless_one_key_has_it_all() {
         let samples = |rows: &[u32]| rows.iter().map(|row| Bytes::from(key(100, *row))).collect::<Vec<_>>();
         let even: Vec<_> = (0..64).map(|n| n * 37 % 64).collect();
-        assert_eq!(middle(&range(), samples(&even)), Some(key(100, 32).into()));
-        assert_eq!(middle(&range(), samples(&even[..8])), None, "too few");
+        assert_eq!(median_split_key(&range(), samples(&even)), Some(key(100, 32).into()));
+        assert_eq!(median_split_key(&range(), samples(&even[..8])), None, "too few");
         let mut hot = vec![7; 60];
         hot.extend([1, 2, 9, 10]);
-        assert_eq!(middle(&range(), samples(&hot)), None);
+        assert_eq!(median_split_key(&range(), samples(&hot)), None);
         let appended = |n: u32| if n.is_multiple_of(2) { key(107, n) } else { key(100, n % 16) };
         let wandering: Vec<Bytes> = (0..64).map(|n| key(107, n).into()).collect();
-        assert_eq!(middle(&range(), wandering), None, "all of it will be behind any key");
+        assert_eq!(median_split_key(&range(), wandering), None, "all of it will be behind any key");
         let both: Vec<Bytes> = (0..64).map(|n| appended(n).into()).collect();
-        assert_eq!(middle(&range(), both), Some(key(107, 0).into()), "what wanders, from what does not");
+        assert_eq!(median_split_key(&range(), both), Some(key(107, 0).into()), "what wanders, from what does not");
         let other = KeyRange::new(key(200, 0), "");
-        assert_eq!(middle(&other, samples(&even)), None, "samples of before the last split");
+        assert_eq!(median_split_key(&other, samples(&even)), None, "samples of before the last split");
     }
 
     proptest! {

@@ -15,8 +15,8 @@ pub type SyncVersion = Arc<dyn Fn(ClusterVersion) -> Result<(), String> + Send +
 pub struct NodeVersion {
     build: Build,
     /// The cluster version stored in the data directory; `None` until a new directory has joined a cluster.
-    synced: Mutex<Option<ClusterVersion>>,
-    sync: SyncVersion,
+    persisted: Mutex<Option<ClusterVersion>>,
+    persist: SyncVersion,
     /// A copy of `synced` that needs no lock, because each written row reads it: `target`, then `active`, in 32 bits each.
     current: AtomicU64,
 }
@@ -29,7 +29,7 @@ impl NodeVersion {
     /// Creates a node's view of the cluster version. `synced` is the version stored in its data directory.
     pub fn new(build: Build, synced: Option<ClusterVersion>, sync: SyncVersion) -> Arc<NodeVersion> {
         let current = AtomicU64::new(pack(ClusterVersion::or_first(synced)));
-        Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync, current })
+        Arc::new(NodeVersion { build, persisted: Mutex::new(synced), persist: sync, current })
     }
 
     /// Creates a `NodeVersion` that does not persist the cluster version, for a node with in-memory engines.
@@ -53,11 +53,11 @@ impl NodeVersion {
     ///
     /// After an error the node must stop: its build does not support the version, or the disk has failed.
     pub fn learn(&self, version: Option<ClusterVersion>) -> Result<(), String> {
-        let mut synced = self.synced.lock();
+        let mut synced = self.persisted.lock();
         let latest = ClusterVersion::or_first(version).merge(synced.unwrap_or_default());
         if *synced != Some(latest) {
             self.build.check(latest)?;
-            (self.sync)(latest)?;
+            (self.persist)(latest)?;
             *synced = Some(latest);
             self.current.store(pack(latest), Ordering::Release);
         }

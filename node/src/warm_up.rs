@@ -26,13 +26,13 @@ pub struct WarmUp {
     spawn: Arc<dyn Spawn>,
     /// The cache warm-ups for pending leader transfers, keyed by PD's id of the transfer: when each began, and whether
     /// it has ended.
-    ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
+    transfer_warm_ups: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
 
 impl WarmUp {
     /// Creates the runner of cache warm-ups. `service` is this store's kv service, which holds its caches.
     pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
-        Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
+        Arc::new(WarmUp { service, client, clock, spawn, transfer_warm_ups: Mutex::default() })
     }
 
     /// Returns whether the leader transfer to `store` must wait for that store to warm up its caches.
@@ -41,7 +41,7 @@ impl WarmUp {
         if !self.is_cached(region) {
             return false;
         }
-        let (now, mut ahead) = (self.clock.now(), self.ahead.lock());
+        let (now, mut ahead) = (self.clock.now(), self.transfer_warm_ups.lock());
         ahead.retain(|_, (begun, _)| now.since(*begun) < FORGOTTEN_AFTER);
         if let Some((begun, has_ended)) = ahead.get(&operator) {
             return !has_ended && now.since(*begun) < WAIT_AT_MOST;
@@ -63,7 +63,7 @@ impl WarmUp {
             if let Err(error) = this.run(&region, store).await {
                 tracing::debug!(%error, "a new leader did not warm up its caches");
             }
-            this.ahead.lock().entry(operator).and_modify(|(_, has_ended)| *has_ended = true);
+            this.transfer_warm_ups.lock().entry(operator).and_modify(|(_, has_ended)| *has_ended = true);
         }));
     }
 

@@ -36,7 +36,7 @@ pub const MAX_SCAN: usize = 10_000;
 
 /// The contents of a store's last heartbeat.
 #[derive(Clone, Debug, PartialEq)]
-struct Report {
+struct StoreHeartbeat {
     /// When the heartbeat arrived, in ms on PD's monotonic clock.
     at_ms: u64,
     /// The store's wall clock in its last heartbeat, in ms since the Unix epoch.
@@ -49,7 +49,7 @@ struct Report {
     slow: bool,
     cpu_percent: u32,
     stopping: bool,
-    room: DiskRoom,
+    disk_space: DiskRoom,
     damaged: bool,
     snapshots: Option<wire::SnapshotCounts>,
     relayed_stores: Vec<u64>,
@@ -58,7 +58,7 @@ struct Report {
 #[derive(Clone, Debug)]
 struct StoreView {
     record: wire::Store,
-    report: Option<Report>,
+    report: Option<StoreHeartbeat>,
 }
 
 impl StoreView {
@@ -120,7 +120,7 @@ pub enum CpuLevel {
 }
 
 impl CpuLevel {
-    fn of(percent: u32) -> CpuLevel {
+    fn from_percent(percent: u32) -> CpuLevel {
         match percent {
             ..65 => CpuLevel::Spare,
             65..85 => CpuLevel::Busy,
@@ -235,7 +235,7 @@ impl Cluster {
         address: &'a str,
     ) -> impl Iterator<Item = (&'a wire::Store, u64)> {
         let here = self.stores.values().filter(move |s| s.record.address == address);
-        here.map(move |s| (&s.record, self.silent_ms(now, s)))
+        here.map(move |s| (&s.record, self.ms_since_heartbeat(now, s)))
     }
 
     /// Records a store's heartbeat.
@@ -243,7 +243,7 @@ impl Cluster {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return ReportOutcome::Malformed };
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
-        view.report = Some(Report {
+        view.report = Some(StoreHeartbeat {
             at_ms: now.monotonic_ms,
             wall_ms,
             regions: status.regions,
@@ -254,7 +254,7 @@ impl Cluster {
             slow: status.slow_score >= if was_slow { WELL_BELOW } else { SLOW_FROM },
             cpu_percent: status.cpu_percent,
             stopping: status.stopping,
-            room: status.room(),
+            disk_space: status.room(),
             damaged: status.damaged,
             snapshots: status.snapshots,
             relayed_stores: status.relayed_stores.clone(),
@@ -271,7 +271,7 @@ impl Cluster {
         }
         let old = self.regions.get(&view.region.id);
         if let Some(old) = old {
-            view.follows(now, old);
+            view.inherit_history(now, old);
         }
         if !old.is_some_and(|old| old.looks_like(&view)) {
             self.revision += 1;
@@ -329,14 +329,14 @@ impl Cluster {
     }
 
     fn overlapping(&self, range: &KeyRange) -> Vec<RegionId> {
-        self.from(&range.start)
+        self.regions_from(&range.start)
             .take_while(|v| range.end.is_empty() || v.region.range.start < range.end)
             .map(|v| v.region.id)
             .collect()
     }
 
     /// Iterates in key order, starting at the region that contains `key` or else at the first region after it.
-    fn from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RegionView> {
+    fn regions_from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RegionView> {
         let key = Bytes::copy_from_slice(key);
         let holder = self
             .by_start
@@ -369,13 +369,13 @@ impl Cluster {
 
     /// The region that holds `key`.
     pub fn region_of(&self, key: &[u8]) -> Option<&RegionView> {
-        self.from(key).next().filter(|v| v.region.range.contains(key))
+        self.regions_from(key).next().filter(|v| v.region.range.contains(key))
     }
     /// Returns up to `limit` regions that overlap `range`, in key order. A `limit` of 0 or above [`MAX_SCAN`] means
     /// `MAX_SCAN`.
     pub fn regions(&self, range: &KeyRange, limit: usize) -> Vec<&RegionView> {
         let limit = if limit == 0 { MAX_SCAN } else { limit.min(MAX_SCAN) };
-        self.from(&range.start)
+        self.regions_from(&range.start)
             .take_while(|v| range.end.is_empty() || v.region.range.start < range.end)
             .take(limit)
             .collect()
@@ -402,7 +402,7 @@ impl Cluster {
         self.regions.len()
     }
 
-    fn silent_ms(&self, now: ClockReading, view: &StoreView) -> u64 {
+    fn ms_since_heartbeat(&self, now: ClockReading, view: &StoreView) -> u64 {
         now.monotonic_ms.saturating_sub(view.report.as_ref().map_or(self.since_ms, |r| r.at_ms))
     }
 
@@ -412,11 +412,11 @@ impl Cluster {
             StoreState::Removed => StoreState::Removed,
             // The store was replaced, or is about to be.
             StoreState::Down => StoreState::Down,
-            _ => match self.silent_ms(now, view) {
+            _ => match self.ms_since_heartbeat(now, view) {
                 silent if silent > self.down_after_ms => StoreState::Down,
                 silent if silent > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
                 _ if view.report.as_ref().is_some_and(|r| r.damaged) => StoreState::Damaged,
-                _ if view.report.as_ref().is_some_and(|r| r.room != DiskRoom::Enough) => StoreState::Full,
+                _ if view.report.as_ref().is_some_and(|r| r.disk_space != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
                 _ => StoreState::Up,
             },
@@ -436,13 +436,13 @@ impl Cluster {
                 leaders: leaderships.map_or(0, |led_region| led_region.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),
-                silent_ms: self.silent_ms(now, view),
+                silent_ms: self.ms_since_heartbeat(now, view),
                 boot_id: report.map_or(0, |r| r.boot_id),
                 slow_score: report.map_or(0, |r| r.slow_score),
                 cpu_percent: report.map_or(0, |r| r.cpu_percent),
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
-                room: report.map_or(0, |r| r.room as i32),
+                room: report.map_or(0, |r| r.disk_space as i32),
                 relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
                 damaged: report.is_some_and(|r| r.damaged),
                 load: leaderships.map(|led_region| (&led_region.load).into()),
@@ -456,21 +456,21 @@ impl Cluster {
         self.stores.values().map(move |view| StoreSummary {
             record: &view.record,
             state: self.state(now, view),
-            live: self.is_heard(now, view),
+            live: self.is_connected(now, view),
             disk: view.report.as_ref().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
             slow: view.report.as_ref().is_some_and(|r| r.slow),
             stopping: view.report.as_ref().is_some_and(|r| r.stopping),
-            cpu: CpuLevel::of(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
+            cpu: CpuLevel::from_percent(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
         })
     }
 
-    fn is_heard(&self, now: ClockReading, view: &StoreView) -> bool {
-        view.report.is_some() && self.silent_ms(now, view) <= DISCONNECTED_AFTER_MS
+    fn is_connected(&self, now: ClockReading, view: &StoreView) -> bool {
+        view.report.is_some() && self.ms_since_heartbeat(now, view) <= DISCONNECTED_AFTER_MS
     }
 
     /// Returns whether this PD has had a recent heartbeat from the store.
     pub fn is_live(&self, now: ClockReading, store: StoreId) -> bool {
-        self.stores.get(&store).is_some_and(|view| self.is_heard(now, view))
+        self.stores.get(&store).is_some_and(|view| self.is_connected(now, view))
     }
 
     /// Returns the store's state, such as up, down or draining. Returns `None` for an unknown store.

@@ -39,7 +39,7 @@ struct LastHeartbeat {
     at_ms: u64,
     process: Process,
     /// Whether the gateway's process has ended and none of its requests can still be written.
-    over: bool,
+    process_ended: bool,
 }
 
 /// Tracks when each SQL gateway last requested a catalog lease, to tell which gateways may still be alive.
@@ -49,7 +49,7 @@ pub struct Gateways {
     last_heartbeats: BTreeMap<u64, LastHeartbeat>,
     /// The stores on whose nodes no catalog lease from an earlier PD can be in use. The SQL gateway there has a lease
     /// from this PD, and has proved that the node's processes from before its last restart are gone.
-    known: BTreeSet<StoreId>,
+    fenced_stores: BTreeSet<StoreId>,
     /// Whether `known` contains all stores of the cluster. If so, no catalog lease from an earlier PD is still in use.
     knows_all: bool,
 }
@@ -66,9 +66,9 @@ impl Gateways {
         if self.last_heartbeats.len() >= MAX_GATEWAYS {
             self.last_heartbeats.retain(|_, heartbeat| now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS);
         }
-        let over = self.last_heartbeats.get(&gateway).is_some_and(|heartbeat| heartbeat.over);
+        let over = self.last_heartbeats.get(&gateway).is_some_and(|heartbeat| heartbeat.process_ended);
         if !over {
-            self.last_heartbeats.insert(gateway, LastHeartbeat { at_ms: now_ms, process, over });
+            self.last_heartbeats.insert(gateway, LastHeartbeat { at_ms: now_ms, process, process_ended: over });
         }
         !over
     }
@@ -78,9 +78,10 @@ impl Gateways {
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier =
             |heartbeat: &LastHeartbeat| heartbeat.process.store == by.store && heartbeat.process.boot_id < by.boot_id;
-        let ended = self.last_heartbeats.iter_mut().filter(|(_, heartbeat)| earlier(heartbeat) && !heartbeat.over);
+        let ended =
+            self.last_heartbeats.iter_mut().filter(|(_, heartbeat)| earlier(heartbeat) && !heartbeat.process_ended);
         let over = |(gateway, heartbeat): (&u64, &mut LastHeartbeat)| {
-            heartbeat.over = true;
+            heartbeat.process_ended = true;
             *gateway
         };
         ended.map(over).collect()
@@ -89,8 +90,8 @@ impl Gateways {
     /// Records that no catalog lease from an earlier PD can be in use on the node of `store`. Returns `true` when this
     /// first becomes true for all of the cluster's `stores`.
     pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
-        self.known.insert(store);
-        let knows_all = stores.into_iter().all(|store| self.known.contains(&store));
+        self.fenced_stores.insert(store);
+        let knows_all = stores.into_iter().all(|store| self.fenced_stores.contains(&store));
         knows_all && !std::mem::replace(&mut self.knows_all, true)
     }
 
@@ -105,7 +106,7 @@ impl Gateways {
         let heartbeat = self.last_heartbeats.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
         let last = heartbeat.map(|heartbeat| heartbeat.at_ms).max(since);
-        !heartbeat.is_some_and(|heartbeat| heartbeat.over)
+        !heartbeat.is_some_and(|heartbeat| heartbeat.process_ended)
             && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
     }
 
@@ -114,7 +115,7 @@ impl Gateways {
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes =
-            |heartbeat: &LastHeartbeat| !heartbeat.over && now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS;
+            |heartbeat: &LastHeartbeat| !heartbeat.process_ended && now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS;
         let live_gateways = self.last_heartbeats.iter().filter(|(_, heartbeat)| believes(heartbeat));
         older.into_iter().chain(live_gateways.map(|(gateway, _)| *gateway)).collect()
     }

@@ -21,24 +21,24 @@ pub enum Sequence {
 /// The next id of each sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextIds {
-    callers: u64,
-    cluster: u64,
+    next_client_id: u64,
+    next_cluster_object_id: u64,
 }
 
 impl NextIds {
     /// Restores the counters from their persisted values. `founded` is the largest id assigned at cluster creation.
     pub fn restore(callers: Option<u64>, cluster: Option<u64>, founded: u64) -> Self {
         NextIds {
-            callers: callers.unwrap_or(u64::from(FIRST_USER_TABLE)),
-            cluster: cluster.unwrap_or(0).max(founded + 1),
+            next_client_id: callers.unwrap_or(u64::from(FIRST_USER_TABLE)),
+            next_cluster_object_id: cluster.unwrap_or(0).max(founded + 1),
         }
     }
     /// Takes `count` ids. Returns the first one and the sequence's new next id, which must be persisted before the ids
     /// are handed out. Returns `None` if the sequence would overflow.
     pub fn take(&mut self, sequence: Sequence, count: u32) -> Option<(u64, u64)> {
         let next = match sequence {
-            Sequence::Callers => &mut self.callers,
-            Sequence::Cluster => &mut self.cluster,
+            Sequence::Callers => &mut self.next_client_id,
+            Sequence::Cluster => &mut self.next_cluster_object_id,
         };
         let first = *next;
         *next = first.checked_add(u64::from(count))?;

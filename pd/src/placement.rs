@@ -16,16 +16,16 @@ pub type IsolationScore = [usize; LABEL_LEVELS];
 
 /// Counts, for each label level (zone, rack, …), the pairs of `stores` that share a value. Lower is better.
 pub fn crowding(survey: &SchedulingView<'_>, stores: impl IntoIterator<Item = StoreId>) -> IsolationScore {
-    crowding_of(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
+    isolation_score(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
 }
 
-fn crowding_of(sites: &[&StoreStats]) -> IsolationScore {
+fn isolation_score(sites: &[&StoreStats]) -> IsolationScore {
     let add = |sum: IsolationScore, more: IsolationScore| std::array::from_fn(|level| sum[level] + more[level]);
-    (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(IsolationScore::default(), add)
+    (0..sites.len()).map(|at| shared_label_counts(&sites[..at], sites[at])).fold(IsolationScore::default(), add)
 }
 
 /// Counts, for each label level (zone, rack, …), how many stores in `others` have the same label value as `new`.
-fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
+fn shared_label_counts(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
     let sharing = |level: usize| others.iter().filter(|other| other.labels[level] == new.labels[level]).count();
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
@@ -35,7 +35,7 @@ fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
 pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
-        && let Some(at) = (0..open.len()).min_by_key(|at| added_crowding(&chosen, open[*at]))
+        && let Some(at) = (0..open.len()).min_by_key(|at| shared_label_counts(&chosen, open[*at]))
     {
         chosen.push(open.remove(at));
     }
@@ -45,7 +45,7 @@ pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
 /// Returns the best isolation score that `replicas` replicas can reach on the candidate stores `open`. It is the score
 /// of the stores that [`spread`] picks.
 pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
-    crowding_of(&spread(open, replicas))
+    isolation_score(&spread(open, replicas))
 }
 
 /// Returns the best allowed store for a new replica of the region. `kept_stores` are the stores whose replicas stay,
@@ -66,7 +66,7 @@ pub fn best_store(
         |s: &&StoreStats| survey.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store);
     let price = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
-        (lacks_preferred, added_crowding(&kept_sites, s), s.weight, s.replicas, s.store)
+        (lacks_preferred, shared_label_counts(&kept_sites, s), s.weight, s.replicas, s.store)
     };
     survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }

@@ -26,7 +26,7 @@ pub struct PlacementRules {
     policies: Vec<PlacementPolicy>,
     /// The keys at which the policy changes, in key order, each with the policy that applies from there on. The first
     /// key is empty.
-    starts: Vec<(Bytes, PolicyId)>,
+    boundaries: Vec<(Bytes, PolicyId)>,
 }
 
 impl Default for PlacementRules {
@@ -34,7 +34,7 @@ impl Default for PlacementRules {
         PlacementRules {
             catalog_version: 0,
             policies: vec![PlacementPolicy::default()],
-            starts: vec![(Bytes::new(), 0)],
+            boundaries: vec![(Bytes::new(), 0)],
         }
     }
 }
@@ -47,23 +47,23 @@ impl PlacementRules {
 
     /// The policy of a key.
     pub fn policy_at(&self, key: &[u8]) -> PolicyId {
-        self.starts[self.first_behind(key) - 1].1
+        self.boundaries[self.first_index_after(key) - 1].1
     }
 
     /// The keys inside a range at which the policy changes, in order.
     pub fn borders_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Bytes> {
-        let behind = self.starts[self.first_behind(&range.start)..].iter().map(|(start, _)| start);
+        let behind = self.boundaries[self.first_index_after(&range.start)..].iter().map(|(start, _)| start);
         behind.take_while(|start| range.contains(start))
     }
 
-    fn first_behind(&self, key: &[u8]) -> usize {
-        self.starts.partition_point(|(start, _)| **start <= *key)
+    fn first_index_after(&self, key: &[u8]) -> usize {
+        self.boundaries.partition_point(|(start, _)| **start <= *key)
     }
 
     fn push(&mut self, start: Bytes, policy: PolicyId) {
-        self.starts.pop_if(|(last, _)| *last == start);
-        if self.starts.last().is_none_or(|(_, last)| *last != policy) {
-            self.starts.push((start, policy));
+        self.boundaries.pop_if(|(last, _)| *last == start);
+        if self.boundaries.last().is_none_or(|(_, last)| *last != policy) {
+            self.boundaries.push((start, policy));
         }
     }
 }

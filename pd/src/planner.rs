@@ -46,7 +46,7 @@ impl PlanningInputs {
 /// The state of one planning round, with the plans that it has accepted so far.
 struct Round<'a> {
     /// A view of the cluster that counts this round's plans as already executed.
-    survey: SchedulingView<'a>,
+    cluster_view: SchedulingView<'a>,
     plans: Vec<Plan>,
     /// The regions that the round's plans change.
     busy: BTreeSet<RegionId>,
@@ -54,15 +54,15 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn is_full(&self) -> bool {
-        self.survey.operators.running().len() + self.plans.len() >= self.survey.rules.limits.operators
+        self.cluster_view.operators.running().len() + self.plans.len() >= self.cluster_view.rules.limits.operators
     }
 
     /// Adds a plan, unless the round is full or an earlier plan changes one of its regions.
-    fn offer(&mut self, plan: Plan) {
+    fn try_add_plan(&mut self, plan: Plan) {
         let regions = || plan.neighbour().into_iter().chain([plan.region]);
         if !self.is_full() && !regions().any(|region| self.busy.contains(&region)) {
             self.busy.extend(regions());
-            self.survey.count(&plan);
+            self.cluster_view.count(&plan);
             self.plans.push(plan);
         }
     }
@@ -74,18 +74,18 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     if !survey.cluster.has_settled(survey.now) {
         return Vec::new();
     }
-    let mut round = Round { survey: survey.clone(), plans: Vec::new(), busy: BTreeSet::new() };
+    let mut round = Round { cluster_view: survey.clone(), plans: Vec::new(), busy: BTreeSet::new() };
     for view in survey.cluster.views() {
         if round.is_full() {
             break;
         }
-        if let Some(plan) = check(&round.survey, view) {
-            round.offer(plan);
+        if let Some(plan) = run_checkers(&round.cluster_view, view) {
+            round.try_add_plan(plan);
         }
     }
     for scheduler in SCHEDULERS.iter().filter(|s| survey.rules.has(s)) {
         if !round.is_full() {
-            (scheduler.plan)(&round.survey).into_iter().for_each(|plan| round.offer(plan));
+            (scheduler.plan)(&round.cluster_view).into_iter().for_each(|plan| round.try_add_plan(plan));
         }
     }
     round.plans
@@ -93,7 +93,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Runs the checkers on the region, and returns the first plan that one of them makes. Returns `None` if that plan
 /// exceeds the limits on concurrent operators.
-fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+fn run_checkers(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     // A repair may preempt a running optimization, such as a balancing move.
     let running_kind = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
     if view.leader.is_none() || view.term.0 == 0 || running_kind >= Some(Kind::Repair) {

@@ -47,7 +47,7 @@ struct LastReport {
     at_ms: u64,
     /// The last timestamp that PD had issued when the node's report arrived. Transactions that start on that node
     /// afterwards have larger timestamps.
-    at: Timestamp,
+    received_ts: Timestamp,
     report: Report,
 }
 
@@ -90,7 +90,7 @@ impl SafePoint {
 
     /// Records a node's GC report. It arrived at `now_ms` on PD's monotonic clock, when PD's timestamp was `at`.
     pub fn report(&mut self, store: StoreId, now_ms: u64, at: Timestamp, report: Report) {
-        self.last_reports.insert(store, LastReport { at_ms: now_ms, at, report });
+        self.last_reports.insert(store, LastReport { at_ms: now_ms, received_ts: at, report });
     }
 
     /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
@@ -104,15 +104,15 @@ impl SafePoint {
     pub fn next(&self, now_ms: u64, at: Timestamp, stores: &[StoreId]) -> Option<Timestamp> {
         let under_way = self.grant.collect_below < self.grant.refuse_below;
         let early = self.chosen_ms.is_some_and(|ms| now_ms < ms.saturating_add(self.rules.every_ms));
-        if under_way || early || !self.is_wanted() {
+        if under_way || early || !self.has_garbage() {
             return None;
         }
         let silent = |since: u64| now_ms > since.saturating_add(self.rules.silent_ms);
-        let mut next = before(at, self.rules.retention_ms);
+        let mut next = subtract_ms(at, self.rules.retention_ms);
         for store in stores {
             match self.last_reports.get(store) {
                 Some(heartbeat) if silent(heartbeat.at_ms) => {}
-                Some(LastReport { at, report, .. }) => {
+                Some(LastReport { received_ts: at, report, .. }) => {
                     let oldest = Some(report.oldest).filter(|ts| *ts != Timestamp::ZERO);
                     next = next.min(oldest.unwrap_or(*at)).min(*at);
                 }
@@ -121,7 +121,7 @@ impl SafePoint {
             }
         }
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
-        let next = next.max(before(at, self.rules.hold_max_ms));
+        let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
         (next > self.grant.refuse_below).then_some(next)
     }
@@ -140,7 +140,7 @@ impl SafePoint {
         let knows =
             |store| self.last_reports.get(store).is_some_and(|heartbeat| heartbeat.report.known >= refuse_below);
         let all = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
-        (collect_below < refuse_below && all && self.is_wanted()).then_some(refuse_below)
+        (collect_below < refuse_below && all && self.has_garbage()).then_some(refuse_below)
     }
 
     /// Allows garbage collection below `safe_point`. Call it once no transaction that started before `safe_point` holds
@@ -151,12 +151,12 @@ impl SafePoint {
         }
     }
 
-    fn is_wanted(&self) -> bool {
+    fn has_garbage(&self) -> bool {
         self.last_reports.values().any(|heartbeat| heartbeat.report.garbage)
     }
 }
 
-fn before(at: Timestamp, ms: u64) -> Timestamp {
+fn subtract_ms(at: Timestamp, ms: u64) -> Timestamp {
     Timestamp::new(at.physical_ms().saturating_sub(ms), 0)
 }
 

@@ -83,7 +83,7 @@ pub struct SchedulingView<'a> {
     pub rules: &'a Rules,
     /// The time at which this planning round runs.
     pub now: ClockReading,
-    sites: BTreeMap<StoreId, StoreStats>,
+    store_stats: BTreeMap<StoreId, StoreStats>,
     /// The stores that each placement policy admits, indexed by policy id.
     eligibilities: Arc<[Eligibility]>,
     /// The number of splits and merges in progress.
@@ -150,7 +150,8 @@ impl<'a> SchedulingView<'a> {
             eligibility
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
-        let mut survey = SchedulingView { cluster, operators, rules, now, sites, eligibilities, borders: 0 };
+        let mut survey =
+            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, borders: 0 };
         operators.running().for_each(|op| survey.count(&op.plan));
         survey
     }
@@ -161,7 +162,7 @@ impl<'a> SchedulingView<'a> {
         let Some(view) = self.cluster.region(plan.region) else { return };
         let weight = weight(view);
         for store in plan.arrivals() {
-            let Some(site) = self.sites.get_mut(&store) else { continue };
+            let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.arriving += 1;
             if !view.is_on(store) {
                 site.replicas += 1;
@@ -169,7 +170,7 @@ impl<'a> SchedulingView<'a> {
             }
         }
         for store in plan.departures() {
-            let Some(site) = self.sites.get_mut(&store) else { continue };
+            let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.leaving += 1;
             if view.is_on(store) {
                 site.replicas = site.replicas.saturating_sub(1);
@@ -179,13 +180,13 @@ impl<'a> SchedulingView<'a> {
         let (Some(to), Some(from)) = (plan.new_leader(), view.leader.map(|l| l.store)) else { return };
         let load = view.load_at(self.now).score();
         if to != from
-            && let Some(site) = self.sites.get_mut(&to)
+            && let Some(site) = self.store_stats.get_mut(&to)
         {
             (site.leaders, site.load) = (site.leaders + 1, site.load + load);
             site.leaders_moving += 1;
         }
         if to != from
-            && let Some(site) = self.sites.get_mut(&from)
+            && let Some(site) = self.store_stats.get_mut(&from)
         {
             (site.leaders, site.load) = (site.leaders.saturating_sub(1), site.load.saturating_sub(load));
             site.leaders_moving += 1;
@@ -194,15 +195,15 @@ impl<'a> SchedulingView<'a> {
 
     /// All stores, by id.
     pub fn sites(&self) -> impl Iterator<Item = &StoreStats> {
-        self.sites.values()
+        self.store_stats.values()
     }
     /// Returns a store by id.
     pub fn site(&self, store: StoreId) -> Option<&StoreStats> {
-        self.sites.get(&store)
+        self.store_stats.get(&store)
     }
     /// Returns whether PD has had a recent heartbeat from the store.
     pub fn is_live(&self, store: StoreId) -> bool {
-        self.sites.get(&store).is_some_and(|s| s.live)
+        self.store_stats.get(&store).is_some_and(|s| s.live)
     }
     /// The placement policy of the region's first key.
     pub fn policy(&self, view: &RegionView) -> &'a PlacementPolicy {
@@ -277,7 +278,7 @@ impl<'a> SchedulingView<'a> {
     /// Returns whether the plan fits the concurrency limits.
     pub fn has_room(&self, plan: &Plan) -> bool {
         let limits = &self.rules.limits;
-        let site = |store: StoreId| self.sites.get(&store);
+        let site = |store: StoreId| self.store_stats.get(&store);
         let leaders =
             |store: Option<StoreId>| store.and_then(site).is_none_or(|s| s.leaders_moving < limits.leaders_per_store);
         let from = self.cluster.region(plan.region).and_then(|v| v.leader).map(|l| l.store);

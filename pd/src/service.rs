@@ -4,7 +4,7 @@
 //! this node still leads region 1 → respond.
 //!
 //! Some requests are long polls: a SQL gateway waits for a new catalog version, or a DDL statement waits for the
-//! gateways. They return [`CallOutcome::Wait`], and the caller repeats them when [`Service::changes`] fires or its
+//! gateways. They return [`CallOutcome::Wait`], and the caller repeats them when [`Service::change_notifier`] fires or its
 //! timer expires.
 
 mod admin;
@@ -73,7 +73,7 @@ pub struct Settings {
 pub enum CallOutcome {
     /// The response is ready to send.
     Done(PdResponse),
-    /// The request must wait. Repeat the call when `Service::changes` fires or after `recheck_ms`; if the caller's
+    /// The request must wait. Repeat the call when `Service::change_notifier` fires or after `recheck_ms`; if the caller's
     /// timeout expires first, respond with `otherwise`.
     Wait {
         /// The response to send if the caller's wait times out.
@@ -84,7 +84,7 @@ pub enum CallOutcome {
 }
 
 /// The reason why a request gets an error response.
-enum Failure {
+enum RequestError {
     /// Access to region 1 failed, so this node may no longer be PD.
     Meta(MetaError),
     /// The request was refused; retrying does not help.
@@ -93,9 +93,9 @@ enum Failure {
     Busy(String),
 }
 
-impl From<MetaError> for Failure {
+impl From<MetaError> for RequestError {
     fn from(e: MetaError) -> Self {
-        Failure::Meta(e)
+        RequestError::Meta(e)
     }
 }
 
@@ -150,24 +150,24 @@ pub struct Service {
     /// The timestamp oracle. Lock order: `state` first, then `oracle`.
     oracle: Mutex<TimestampOracle>,
     /// Serializes durable changes, so that a persisted value never goes backward.
-    writer: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
     /// Set when the service must not be used any more: it has resigned, or a write to region 1 has an unknown outcome.
     failed: AtomicBool,
     /// A counter that wakes the long-polling calls. It is incremented on every state change that they may be waiting
     /// for.
-    changes: watch::Sender<u64>,
+    change_notifier: watch::Sender<u64>,
 }
 
 impl Service {
     /// Loads PD's persisted state and starts the service. In a new cluster, it first registers the initial stores.
     pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: ClockReading) -> Result<Service, MetaError> {
         let durable: BTreeMap<_, _> = meta.scan(&keys::all()).await?.into_iter().collect();
-        let bound = number(&durable, keys::window())?.unwrap_or(0);
-        let callers = number(&durable, keys::next_id(Sequence::Callers))?;
-        let cluster_ids = number(&durable, keys::next_id(Sequence::Cluster))?;
-        let published = number(&durable, keys::catalog_version())?.unwrap_or(0);
-        let stores = stores::load_or_found(&*meta, &durable, &settings.founders).await?;
-        let ids = NextIds::restore(callers, cluster_ids, largest_founded_id(&settings));
+        let bound = load_u64(&durable, keys::window())?.unwrap_or(0);
+        let callers = load_u64(&durable, keys::next_id(Sequence::Callers))?;
+        let cluster_ids = load_u64(&durable, keys::next_id(Sequence::Cluster))?;
+        let published = load_u64(&durable, keys::catalog_version())?.unwrap_or(0);
+        let stores = stores::load_or_bootstrap(&*meta, &durable, &settings.founders).await?;
+        let ids = NextIds::restore(callers, cluster_ids, largest_bootstrap_id(&settings));
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
         let mut cluster = Cluster::new(now, stores, settings.founded.clone());
@@ -198,9 +198,9 @@ impl Service {
             meta,
             oracle: Mutex::new(TimestampOracle { tso: Tso::restore(bound), clocks: state.cluster.clocks() }),
             state: Mutex::new(state),
-            writer: tokio::sync::Mutex::new(()),
+            write_lock: tokio::sync::Mutex::new(()),
             failed: AtomicBool::new(false),
-            changes: watch::channel(0).0,
+            change_notifier: watch::channel(0).0,
         })
     }
 
@@ -216,12 +216,12 @@ impl Service {
     /// Returns a receiver that wakes long-polling callers. It fires when their call may have a new result, or when the
     /// service has failed.
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.changes.subscribe()
+        self.change_notifier.subscribe()
     }
     /// Stops the service: wakes waiting calls, and answers all further calls with a not-leader error.
     pub fn resign(&self) {
         self.failed.store(true, Ordering::Release);
-        self.changed();
+        self.notify_change();
     }
     /// Returns PD's metrics since it became leader.
     pub fn counts(&self, now: ClockReading) -> Counts {
@@ -245,8 +245,8 @@ impl Service {
         }
     }
 
-    fn changed(&self) {
-        self.changes.send_modify(|n| *n += 1);
+    fn notify_change(&self) {
+        self.change_notifier.send_modify(|n| *n += 1);
     }
 
     /// Handles a PD request. Returns the response, or `CallOutcome::Wait` if the request is a long poll that cannot be
@@ -259,20 +259,20 @@ impl Service {
         let worked = match &request.body {
             Some(Body::CatalogLease(r)) => self.catalog_lease(now, r).await,
             Some(Body::CatalogPublish(r)) => self.catalog_publish(now, r).await,
-            Some(body) => self.at_once(now, body).await.map(done),
-            None => Err(Failure::Refused("the request has no body this version of PD knows".into())),
+            Some(body) => self.handle_immediate(now, body).await.map(success_outcome),
+            None => Err(RequestError::Refused("the request has no body this version of PD knows".into())),
         };
         let confirmed = match worked {
-            Ok(answer) => self.meta.confirm().await.map(|()| answer).map_err(Failure::Meta),
+            Ok(answer) => self.meta.confirm().await.map(|()| answer).map_err(RequestError::Meta),
             Err(failure) => Err(failure),
         };
-        confirmed.unwrap_or_else(|failure| CallOutcome::Done(self.failure(failure)))
+        confirmed.unwrap_or_else(|failure| CallOutcome::Done(self.error_response(failure)))
     }
 
-    async fn at_once(&self, now: ClockReading, body: &Body) -> Result<pd_response::Body, Failure> {
+    async fn handle_immediate(&self, now: ClockReading, body: &Body) -> Result<pd_response::Body, RequestError> {
         use proto::wire::pd_response::Body as Out;
         Ok(match body {
-            Body::Timestamp(r) => Out::Timestamp(self.timestamps(now, r.count).await?),
+            Body::Timestamp(r) => Out::Timestamp(self.issue_timestamps(now, r.count).await?),
             Body::AllocIds(r) => Out::AllocIds(self.alloc_ids(r.count).await?),
             Body::RegisterStore(r) => Out::RegisterStore(self.register_store(now, r).await?),
             Body::GetRegion(r) => {
@@ -294,28 +294,31 @@ impl Service {
                 let safe_point = Some(self.safe_point());
                 Out::ClusterStatus(ClusterStatusResponse { safe_point, ..self.cluster_status(now) })
             }
-            Body::Plan(r) => Out::Plan(self.plan_for_people(now, r).await?),
+            Body::Plan(r) => Out::Plan(self.plan_admin_request(now, r).await?),
             Body::Operators(r) => Out::Operators(self.list_operators(now, r)),
             Body::CancelOperator(r) => Out::CancelOperator(self.cancel_operator(now, r)?),
             Body::StoreChange(r) => Out::StoreChange(self.change_store(now, r).await?),
             Body::Schedulers(r) => Out::Schedulers(self.schedulers(r).await?),
             Body::FindRegion(r) => Out::FindRegion(self.find_region(now, r)?),
-            Body::SafePoint(r) => Out::SafePoint(self.safe_point_reported(now, StoreId(r.store_id), None)),
+            Body::SafePoint(r) => Out::SafePoint(self.on_gc_report(now, StoreId(r.store_id), None)),
             Body::ServiceSafePoints(r) => Out::ServiceSafePoints(self.service_safe_points(r).await?),
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),
             Body::SetPlacementRules(r) => Out::SetPlacementRules(self.set_placement_rules(r).await?),
             Body::FinalizeUpgrade(_) => Out::FinalizeUpgrade(self.finalize_upgrade(now).await?),
-            Body::ReportWaits(_) => return Err(Failure::Refused("PD's role answers reports of waits".into())),
+            Body::ReportWaits(_) => return Err(RequestError::Refused("PD's role answers reports of waits".into())),
             Body::CatalogLease(_) | Body::CatalogPublish(_) => unreachable!("calls that wait go their own way"),
         })
     }
 
-    async fn alloc_ids(&self, count: u32) -> Result<AllocIdsResponse, Failure> {
+    async fn alloc_ids(&self, count: u32) -> Result<AllocIdsResponse, RequestError> {
         if !(1..=ids::MAX_COUNT).contains(&count) {
-            return Err(Failure::Refused(format!("{count} ids were asked for, 1 to {} are given", ids::MAX_COUNT)));
+            return Err(RequestError::Refused(format!(
+                "{count} ids were asked for, 1 to {} are given",
+                ids::MAX_COUNT
+            )));
         }
-        let writer = self.writer.lock().await;
+        let writer = self.write_lock.lock().await;
         let first = self.take_ids(Sequence::Callers, count, Vec::new()).await?;
         drop(writer);
         Ok(AllocIdsResponse { first, count })
@@ -323,9 +326,9 @@ impl Service {
 
     /// Allocates `count` ids and returns the first. The sequence's new counter is persisted atomically with the writes
     /// in `more`. The caller must hold the `writer` lock.
-    async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, Failure> {
+    async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, RequestError> {
         let allocated = self.state.lock().ids.take(from, count);
-        let (first, next) = allocated.ok_or_else(|| Failure::Refused("the ids are used up".into()))?;
+        let (first, next) = allocated.ok_or_else(|| RequestError::Refused("the ids are used up".into()))?;
         let mut writes = more;
         writes.push((keys::next_id(from), Some(keys::encode_u64(next))));
         self.write(writes).await?;
@@ -338,7 +341,7 @@ impl Service {
         if let Err(MetaError::Unknown(reason)) = &result {
             tracing::info!(term = self.settings.term.0, reason, "PD lost the outcome of a write and starts anew");
             self.failed.store(true, Ordering::Release);
-            self.changed();
+            self.notify_change();
         }
         result
     }
@@ -363,18 +366,18 @@ impl Service {
         }
     }
 
-    fn failure(&self, failure: Failure) -> PdResponse {
+    fn error_response(&self, failure: RequestError) -> PdResponse {
         match failure {
-            Failure::Refused(refusal) => PdResponse { refusal, ..PdResponse::default() },
-            Failure::Busy(description) => PdResponse {
+            RequestError::Refused(refusal) => PdResponse { refusal, ..PdResponse::default() },
+            RequestError::Busy(description) => PdResponse {
                 error: Some(RegionError::server_busy(&description, BUSY_BACKOFF_MS)),
                 ..PdResponse::default()
             },
-            Failure::Meta(error) => PdResponse { error: Some(self.not_pd(error)), ..PdResponse::default() },
+            RequestError::Meta(error) => PdResponse { error: Some(self.not_pd_error(error)), ..PdResponse::default() },
         }
     }
 
-    fn not_pd(&self, error: MetaError) -> RegionError {
+    fn not_pd_error(&self, error: MetaError) -> RegionError {
         match error {
             MetaError::NotLeading(e) => *e,
             other => {
@@ -391,18 +394,18 @@ impl Service {
 /// The backoff that PD suggests to a caller whose request it cannot serve yet.
 const BUSY_BACKOFF_MS: u64 = 50;
 
-fn done(body: pd_response::Body) -> CallOutcome {
+fn success_outcome(body: pd_response::Body) -> CallOutcome {
     CallOutcome::Done(PdResponse { body: Some(body), ..PdResponse::default() })
 }
 
 /// Returns the largest id assigned at cluster creation. PD did not allocate those ids, so its own must start above
 /// them.
-fn largest_founded_id(settings: &Settings) -> u64 {
+fn largest_bootstrap_id(settings: &Settings) -> u64 {
     let peers = settings.founded.iter().flat_map(|r| r.peers.iter().map(|p| p.id.0).chain([r.id.0]));
     peers.chain(settings.founders.iter().map(|s| s.id)).max().unwrap_or(0)
 }
 
-fn number(durable: &BTreeMap<Bytes, Bytes>, key: Bytes) -> Result<Option<u64>, MetaError> {
+fn load_u64(durable: &BTreeMap<Bytes, Bytes>, key: Bytes) -> Result<Option<u64>, MetaError> {
     let Some(value) = durable.get(&key) else { return Ok(None) };
     let corrupt = || MetaError::Corrupt { key: key.clone(), reason: format!("{} bytes, not 8", value.len()) };
     keys::decode_u64(value).ok_or_else(corrupt).map(Some)

@@ -58,9 +58,9 @@ pub struct Tso {
     /// The persisted upper bound of the timestamps' physical part, in ms. All issued timestamps are below it.
     bound_ms: u64,
     /// The last timestamp issued, or the last that the previous PD may have issued.
-    last: u64,
+    last_issued: u64,
     /// Whether a timestamp was issued since the last call of [`Tso::refresh`].
-    used: bool,
+    issued_since_refresh: bool,
     /// The number of requests served, and of timestamps issued.
     served: (u64, u64),
 }
@@ -72,8 +72,8 @@ impl Tso {
         Tso {
             ceiling_ms: (durable_bound_ms > 0).then_some(durable_bound_ms + MAX_AHEAD_MS),
             bound_ms: durable_bound_ms,
-            last: (durable_bound_ms << LOGICAL_BITS).saturating_sub(1),
-            used: false,
+            last_issued: (durable_bound_ms << LOGICAL_BITS).saturating_sub(1),
+            issued_since_refresh: false,
             served: (0, 0),
         }
     }
@@ -90,14 +90,14 @@ impl Tso {
     pub fn allocate(&mut self, wall_ms: u64, witness: ClockWitness, count: u32) -> Result<Timestamp, TsoUnavailable> {
         assert!((1..=MAX_COUNT).contains(&count), "count {count} of timestamps is out of bounds");
         let physical = self.physical_ms(wall_ms, witness).ok_or(TsoUnavailable::ClocksUnknown)?;
-        let first = (self.last + 1).max(physical << LOGICAL_BITS);
+        let first = (self.last_issued + 1).max(physical << LOGICAL_BITS);
         let last = first + u64::from(count) - 1;
         if last >> LOGICAL_BITS >= self.bound_ms {
             return Err(TsoUnavailable::Extend((last >> LOGICAL_BITS) + WINDOW_MS));
         }
-        assert!(first > self.last, "timestamps only grow");
-        self.last = last;
-        self.used = true;
+        assert!(first > self.last_issued, "timestamps only grow");
+        self.last_issued = last;
+        self.issued_since_refresh = true;
         self.served = (self.served.0 + 1, self.served.1 + u64::from(count));
         Ok(Timestamp(last))
     }
@@ -105,8 +105,8 @@ impl Tso {
     /// Returns a new timestamp bound to persist now, so that requests never have to wait for one. Returns `None` if the
     /// current bound is far enough ahead, or no timestamp was issued since the last call.
     pub fn refresh(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
-        let physical = self.physical_ms(wall_ms, witness)?.max(self.last >> LOGICAL_BITS);
-        let used = std::mem::take(&mut self.used);
+        let physical = self.physical_ms(wall_ms, witness)?.max(self.last_issued >> LOGICAL_BITS);
+        let used = std::mem::take(&mut self.issued_since_refresh);
         (used && physical + REFRESH_BELOW_MS > self.bound_ms).then_some(physical + WINDOW_MS)
     }
 
@@ -117,7 +117,7 @@ impl Tso {
 
     /// The last timestamp that may have been handed out.
     pub fn last(&self) -> Timestamp {
-        Timestamp(self.last)
+        Timestamp(self.last_issued)
     }
     /// The number of requests served and of timestamps issued by this PD.
     pub fn served(&self) -> (u64, u64) {

@@ -78,7 +78,7 @@ impl StoreConfig {
         self.tick * self.election_ticks
     }
 
-    pub(crate) fn has(&self, bug: Planted) -> bool {
+    pub(crate) fn has_planted_bug(&self, bug: Planted) -> bool {
         cfg!(feature = "planted-bugs") && self.planted == bug
     }
 }

@@ -82,7 +82,7 @@ pub struct BadRecord {
     pub why: String,
 }
 
-fn bad(description: &'static str, reason: impl Into<String>) -> BadRecord {
+fn bad_record(description: &'static str, reason: impl Into<String>) -> BadRecord {
     BadRecord { what: description, why: reason.into() }
 }
 
@@ -121,7 +121,7 @@ pub fn tombstone_keys() -> (Bytes, Bytes) {
 /// The region whose record in `meta` has this key.
 pub fn region_of_key(key: &[u8]) -> Result<RegionId, BadRecord> {
     let id = key.get(1..).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
-    id.map(RegionId).ok_or_else(|| bad("key of a region's record", format!("{} bytes long", key.len())))
+    id.map(RegionId).ok_or_else(|| bad_record("key of a region's record", format!("{} bytes long", key.len())))
 }
 
 /// Returns the `meta` key of the marker record that exists while a region is installing a Raft snapshot.
@@ -139,12 +139,12 @@ pub fn snapshot_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&[SNAPSHOT]), Bytes::from_static(&[SNAPSHOT + 1]))
 }
 
-fn versioned<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
+fn strip_version<'a>(description: &'static str, bytes: &'a [u8], body: Option<usize>) -> Result<&'a [u8], BadRecord> {
     match bytes.split_first() {
         Some((&VERSION, rest)) if body.is_none_or(|length| rest.len() == length) => Ok(rest),
-        Some((&VERSION, rest)) => Err(bad(description, format!("{} bytes after the version", rest.len()))),
-        Some((other, _)) => Err(bad(description, format!("version {other}, this program knows {VERSION}"))),
-        None => Err(bad(description, "empty")),
+        Some((&VERSION, rest)) => Err(bad_record(description, format!("{} bytes after the version", rest.len()))),
+        Some((other, _)) => Err(bad_record(description, format!("version {other}, this program knows {VERSION}"))),
+        None => Err(bad_record(description, "empty")),
     }
 }
 
@@ -160,9 +160,9 @@ pub fn encode_region(region: &Region) -> Bytes {
 /// Decodes a region state record that [`encode_region`] wrote.
 pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
     let description = "region state";
-    let region =
-        wire::Region::decode(versioned(description, bytes, None)?).map_err(|e| bad(description, e.to_string()))?;
-    Region::try_from(region).map_err(|e| bad(description, e.to_string()))
+    let region = wire::Region::decode(strip_version(description, bytes, None)?)
+        .map_err(|e| bad_record(description, e.to_string()))?;
+    Region::try_from(region).map_err(|e| bad_record(description, e.to_string()))
 }
 
 /// Encodes an apply state record.
@@ -177,11 +177,11 @@ pub fn encode_apply(state: ApplyState) -> Bytes {
 
 /// Decodes an apply state record that [`encode_apply`] wrote.
 pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
-    let mut rest = versioned("apply state", bytes, Some(24))?;
+    let mut rest = strip_version("apply state", bytes, Some(24))?;
     let applied = Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) };
     let commit = LogIndex(rest.get_u64());
     if commit < applied.index {
-        return Err(bad("apply state", format!("applied {} is ahead of commit {commit}", applied.index)));
+        return Err(bad_record("apply state", format!("applied {} is ahead of commit {commit}", applied.index)));
     }
     Ok(ApplyState { applied, commit })
 }
@@ -203,9 +203,9 @@ pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
 /// Decodes a tombstone record that [`encode_tombstone`] wrote.
 pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     let description = "tombstone";
-    let mut rest = versioned(description, bytes, None)?;
+    let mut rest = strip_version(description, bytes, None)?;
     if ![24, 40].contains(&rest.len()) {
-        return Err(bad(description, format!("{} bytes after the version", rest.len())));
+        return Err(bad_record(description, format!("{} bytes after the version", rest.len())));
     }
     let peer = PeerId(rest.get_u64());
     let epoch = Epoch { conf_ver: rest.get_u64(), version: rest.get_u64() };
@@ -225,9 +225,9 @@ pub fn encode_merges(merges: &MergeState) -> Bytes {
 /// Decodes a merge state record that [`encode_merges`] wrote.
 pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
     let description = "record of merges";
-    let record =
-        wire::MergeRecord::decode(versioned(description, bytes, None)?).map_err(|e| bad(description, e.to_string()))?;
-    MergeState::from_wire(record).map_err(|e| bad(description, e))
+    let record = wire::MergeRecord::decode(strip_version(description, bytes, None)?)
+        .map_err(|e| bad_record(description, e.to_string()))?;
+    MergeState::from_wire(record).map_err(|e| bad_record(description, e))
 }
 
 /// Encodes a log position.
@@ -241,7 +241,7 @@ pub fn encode_position(position: Position) -> Bytes {
 
 /// Decodes a log position that [`encode_position`] wrote.
 pub fn decode_position(bytes: &[u8]) -> Result<Position, BadRecord> {
-    let mut rest = versioned("log position", bytes, Some(16))?;
+    let mut rest = strip_version("log position", bytes, Some(16))?;
     Ok(Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) })
 }
 

@@ -20,7 +20,7 @@ const BYTES: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_
 /// The region classes: `meta` for region 1 (PD's), `user` for all others.
 const CLASSES: [&str; 2] = ["meta", "user"];
 
-fn class(region: RegionId) -> usize {
+fn region_class(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
 }
 
@@ -79,15 +79,15 @@ pub struct Metrics {
     pub(crate) applied_entries: [IntCounter; 2],
     pub(crate) sent: SnapshotTransferMetrics,
     pub(crate) received: SnapshotTransferMetrics,
-    instants: ReplicaGauges,
+    replica_gauges: ReplicaGauges,
     pub(crate) traced: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
 pub(crate) struct ReplicaSample {
     pub(crate) region: RegionId,
-    pub(crate) leads: bool,
-    pub(crate) asleep: bool,
+    pub(crate) is_leader: bool,
+    pub(crate) hibernating: bool,
     /// Entries that are known to be committed and not applied.
     pub(crate) unapplied: u64,
 }
@@ -139,7 +139,7 @@ impl Metrics {
             applied_entries: CLASSES.map(|class| entries.with_label_values(&[class])),
             sent: transfers("sent"),
             received: transfers("received"),
-            instants: ReplicaGauges {
+            replica_gauges: ReplicaGauges {
                 replicas: factory.gauges("regions", "Replicas on this store.", &["class"]),
                 leaders: factory.gauges("region_leaders", "Regions this store leads.", &["class"]),
                 hibernating: factory.gauges("regions_hibernating", "Replicas that sleep.", &["class"]),
@@ -153,22 +153,22 @@ impl Metrics {
 
     /// Returns the proposal metrics for the region's class: PD's region, or any other.
     pub(crate) fn proposals(&self, region: RegionId) -> &ProposalMetrics {
-        &self.proposals[class(region)]
+        &self.proposals[region_class(region)]
     }
 
-    pub(crate) fn applied(&self, region: RegionId, entries: usize) {
-        self.applied_entries[class(region)].inc_by(entries as u64);
+    pub(crate) fn count_applied(&self, region: RegionId, entries: usize) {
+        self.applied_entries[region_class(region)].inc_by(entries as u64);
     }
 
     /// Sets the gauges from the current replicas and the named queue lengths.
-    pub(crate) fn observe(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
-        let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.instants;
+    pub(crate) fn update_gauges(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
+        let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.replica_gauges;
         for (class_index, name) in CLASSES.iter().enumerate() {
-            let mine = || replicas.iter().filter(|r| class(r.region) == class_index);
+            let mine = || replicas.iter().filter(|r| region_class(r.region) == class_index);
             let set = |gauge: &IntGaugeVec, n: u64| gauge.with_label_values(&[name]).set(n as i64);
             set(all, mine().count() as u64);
-            set(leaders, mine().filter(|r| r.leads).count() as u64);
-            set(hibernating, mine().filter(|r| r.asleep).count() as u64);
+            set(leaders, mine().filter(|r| r.is_leader).count() as u64);
+            set(hibernating, mine().filter(|r| r.hibernating).count() as u64);
             set(unapplied, mine().map(|r| r.unapplied).sum());
         }
         queues.iter().for_each(|(name, length)| lengths.with_label_values(&[name]).set(*length as i64));
@@ -216,32 +216,32 @@ impl SnapshotTransferMetrics {
 struct MetricFactory<'a>(&'a Registry);
 
 impl MetricFactory<'_> {
-    fn enter<C: Collector + Clone + 'static>(&self, result: prometheus::Result<C>) -> C {
+    fn register<C: Collector + Clone + 'static>(&self, result: prometheus::Result<C>) -> C {
         let metric = result.expect("a name that is valid");
         self.0.register(Box::new(metric.clone())).expect("a name that is there once");
         metric
     }
 
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.enter(IntCounterVec::new(opts(name, help), labels))
+        self.register(IntCounterVec::new(opts(name, help), labels))
     }
 
     fn gauge(&self, name: &str, help: &str) -> IntGauge {
-        self.enter(IntGauge::with_opts(opts(name, help)))
+        self.register(IntGauge::with_opts(opts(name, help)))
     }
 
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-        self.enter(IntGaugeVec::new(opts(name, help), labels))
+        self.register(IntGaugeVec::new(opts(name, help), labels))
     }
 
     fn histograms(&self, name: &str, help: &str, buckets: &[f64]) -> HistogramVec {
         let opts = HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec());
-        self.enter(HistogramVec::new(opts, &["class"]))
+        self.register(HistogramVec::new(opts, &["class"]))
     }
 
     fn histogram(&self, name: &str, help: &str, buckets: &[f64]) -> Histogram {
         let opts = HistogramOpts::from(opts(name, help)).buckets(buckets.to_vec());
-        self.enter(Histogram::with_opts(opts))
+        self.register(Histogram::with_opts(opts))
     }
 }
 
@@ -256,8 +256,13 @@ mod tests {
     #[test]
     fn regions_are_counted_by_class_and_transfers_by_outcome() {
         let metrics = Metrics::new(StoreId(3));
-        let counted = |region, leads| ReplicaSample { region: RegionId(region), leads, asleep: !leads, unapplied: 2 };
-        metrics.observe(&[counted(1, true), counted(5, true), counted(6, false)], &[("requests", 7)]);
+        let counted = |region, leads| ReplicaSample {
+            region: RegionId(region),
+            is_leader: leads,
+            hibernating: !leads,
+            unapplied: 2,
+        };
+        metrics.update_gauges(&[counted(1, true), counted(5, true), counted(6, false)], &[("requests", 7)]);
         metrics.proposals(RegionId(9)).applied.inc();
         metrics.sent.begin();
         metrics.sent.end(Some(100));

@@ -37,7 +37,7 @@ pub(crate) struct TracedProposals {
 
 /// A guard for the span of one traced proposal. Dropping it removes the span from [`TracedProposals`].
 pub(crate) struct TracedProposal<'a> {
-    all: &'a TracedProposals,
+    registry: &'a TracedProposals,
     span: Span,
 }
 
@@ -48,12 +48,12 @@ impl TracedProposals {
         span.id()?;
         self.spans.lock().push((region, span.clone()));
         self.count.fetch_add(1, Ordering::Relaxed);
-        Some(TracedProposal { all: self, span })
+        Some(TracedProposal { registry: self, span })
     }
 
     /// Records a Raft log write in the traces of the proposals that may be waiting for it. It starts a child span under
     /// each traced proposal whose region passes `has_entries`. Drop the returned spans when the write has completed.
-    pub(crate) fn log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
+    pub(crate) fn record_log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return Vec::new();
         }
@@ -67,7 +67,7 @@ impl TracedProposals {
 
 impl Drop for TracedProposal<'_> {
     fn drop(&mut self) {
-        self.all.count.fetch_sub(1, Ordering::Relaxed);
-        self.all.spans.lock().retain(|(_, span)| span.id() != self.span.id());
+        self.registry.count.fetch_sub(1, Ordering::Relaxed);
+        self.registry.spans.lock().retain(|(_, span)| span.id() != self.span.id());
     }
 }

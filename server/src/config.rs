@@ -135,7 +135,7 @@ pub struct SqlTlsOptions {
 }
 
 impl PlacementOptions {
-    fn over(self, base: PlacementOptions) -> PlacementOptions {
+    fn or_defaults(self, base: PlacementOptions) -> PlacementOptions {
         PlacementOptions {
             labels: self.labels.or(base.labels),
             down_after: self.down_after.or(base.down_after),
@@ -146,7 +146,7 @@ impl PlacementOptions {
 }
 
 impl CheckOptions {
-    fn over(self, base: CheckOptions) -> CheckOptions {
+    fn or_defaults(self, base: CheckOptions) -> CheckOptions {
         CheckOptions {
             verify_every: self.verify_every.or(base.verify_every),
             scrub_rate: self.scrub_rate.or(base.scrub_rate),
@@ -155,7 +155,7 @@ impl CheckOptions {
 }
 
 impl SqlTlsOptions {
-    fn over(self, base: SqlTlsOptions) -> SqlTlsOptions {
+    fn or_defaults(self, base: SqlTlsOptions) -> SqlTlsOptions {
         SqlTlsOptions {
             sql_tls_cert: self.sql_tls_cert.or(base.sql_tls_cert),
             sql_tls_key: self.sql_tls_key.or(base.sql_tls_key),
@@ -178,7 +178,7 @@ pub struct Security {
 }
 
 impl Security {
-    fn settle(insecure: bool, certs_dir: Option<PathBuf>, sql: SqlTlsOptions) -> anyhow::Result<Security> {
+    fn from_options(insecure: bool, certs_dir: Option<PathBuf>, sql: SqlTlsOptions) -> anyhow::Result<Security> {
         ensure!(!insecure || certs_dir.is_none(), "--insecure and --certs-dir exclude each other");
         let node_tls = certs_dir.map(|dir| TlsFiles::in_dir(&dir, "node"));
         let sql_tls = match (sql.sql_tls_cert, sql.sql_tls_key) {
@@ -245,7 +245,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    fn settle(options: PlacementOptions) -> anyhow::Result<Placement> {
+    fn from_options(options: PlacementOptions) -> anyhow::Result<Placement> {
         let PlacementOptions { labels, down_after, split_size, gc_retention } = options;
         let defaults = node::Rules::default();
         let known_labels = &defaults.spread_over;
@@ -299,15 +299,15 @@ impl StartOptions {
             max_connections: self.max_connections.or(base.max_connections),
             user_regions: self.user_regions.or(base.user_regions),
             cluster_versions: self.cluster_versions.or(base.cluster_versions),
-            placement: self.placement.over(base.placement),
-            checks: self.checks.over(base.checks),
-            sql_tls: self.sql_tls.over(base.sql_tls),
+            placement: self.placement.or_defaults(base.placement),
+            checks: self.checks.or_defaults(base.checks),
+            sql_tls: self.sql_tls.or_defaults(base.sql_tls),
         })
     }
 
     /// Fills in the defaults and validates the settings.
     pub fn settle(self) -> anyhow::Result<NodeSettings> {
-        let security = Security::settle(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?;
+        let security = Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?;
         let data_dir = self.data_dir.context("--data-dir is missing: where should the data be kept?")?;
         let listen_text = self.listen.unwrap_or_else(|| DEFAULT_LISTEN.into());
         let listen = resolve("--listen", &listen_text)?;
@@ -346,19 +346,19 @@ impl StartOptions {
             join,
             max_connections,
             user_regions,
-            placement: Placement::settle(self.placement)?,
+            placement: Placement::from_options(self.placement)?,
             security,
             memory: self.memory.unwrap_or_default(),
             verify_every: Duration::from_secs(self.checks.verify_every.unwrap_or(VERIFY_EVERY_S)),
             scrub_rate: u64::from(self.checks.scrub_rate.unwrap_or(SCRUB_MIB_PER_S)) << 20,
-            build: build(self.cluster_versions.as_deref())?,
+            build: build_info(self.cluster_versions.as_deref())?,
         })
     }
 }
 
 /// Returns the description of this build. If `--cluster-versions` is given, the result claims to support only that
 /// range of cluster versions.
-fn build(versions: Option<&str>) -> anyhow::Result<Build> {
+fn build_info(versions: Option<&str>) -> anyhow::Result<Build> {
     let current = Build::current();
     let Some(text) = versions else { return Ok(current) };
     let (oldest, latest) = (current.min_version, current.max_version);

@@ -72,16 +72,16 @@ impl Visit for RedactedLine {
 pub fn files(server: &Server) -> HashMap<String, String> {
     let pretty = |value: Value| format!("{value:#}\n");
     let files = [
-        ("node.json", pretty(node(server))),
-        ("replicas.json", pretty(replicas(server))),
-        ("jobs.json", pretty(jobs(server))),
+        ("node.json", pretty(node_json(server))),
+        ("replicas.json", pretty(replicas_json(server))),
+        ("jobs.json", pretty(jobs_json(server))),
         ("metrics.txt", crate::metrics::exposition(server)),
         ("log.txt", RECENT_LOG.lock().iter().map(String::as_str).collect()),
     ];
     files.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
 }
 
-fn node(server: &Server) -> Value {
+fn node_json(server: &Server) -> Value {
     let (settings, version) = (&server.settings, server.node.version().current());
     json!({
         "release": settings.build.release,
@@ -103,11 +103,11 @@ fn node(server: &Server) -> Value {
     })
 }
 
-fn replicas(server: &Server) -> Value {
+fn replicas_json(server: &Server) -> Value {
     server.node.replicas().iter().map(tools::debug::region).collect()
 }
 
-fn jobs(server: &Server) -> Value {
+fn jobs_json(server: &Server) -> Value {
     let jobs = server.node.store().map(|_| server.node.client().jobs().list()).unwrap_or_default();
     let job = |job: proto::wire::JobStatus| json!({"id": job.id, "kind": job.kind, "done": job.done, "total": job.total, "failures": job.failures});
     jobs.into_iter().map(job).collect()

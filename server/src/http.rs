@@ -49,10 +49,10 @@ const HEAD_BYTES: usize = 32 << 10;
 /// Serves the HTTP port until the process exits, so that `/healthz` and `/readyz` still answer while the node drains.
 pub async fn serve(server: Arc<Server>, listener: TcpListener) {
     let router = Router::new()
-        .route("/metrics", get(numbers))
+        .route("/metrics", get(get_metrics))
         .route_layer(middleware::from_fn_with_state(server.clone(), authorize))
         .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(get_readiness))
         .merge(console::router(&server))
         .with_state(server.clone());
     accept(listener, router, server.tls.clone(), &server.tasks).await;
@@ -112,7 +112,7 @@ async fn authorize(
     (StatusCode::FORBIDDEN, refusal).into_response()
 }
 
-async fn ready(State(server): State<Arc<Server>>) -> impl IntoResponse {
+async fn get_readiness(State(server): State<Arc<Server>>) -> impl IntoResponse {
     // A node with a failed link still serves, so it stays ready and names the link.
     let note = |link: node::links::LinkStatus| {
         Some(format!("the link to {} is down or slow: {} relays\n", link.peer, link.relay?))
@@ -121,6 +121,6 @@ async fn ready(State(server): State<Arc<Server>>) -> impl IntoResponse {
     server.readiness().map(|()| body).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")))
 }
 
-async fn numbers(State(server): State<Arc<Server>>) -> impl IntoResponse {
+async fn get_metrics(State(server): State<Arc<Server>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics::scrape(&server).await)
 }

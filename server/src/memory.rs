@@ -151,17 +151,17 @@ impl Budget {
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
-        command(c"arena.4096.decay");
+        run_jemalloc_command(c"arena.4096.decay");
         table::memory::Meter::lacks(&PROCESS, 0);
     }
 }
 
-struct Process {
+struct ProcessMemory {
     limit: AtomicUsize,
     nodes: Mutex<Vec<Weak<Node>>>,
 }
 
-static PROCESS: Process = Process { limit: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
+static PROCESS: ProcessMemory = ProcessMemory { limit: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
 
 /// Returns the resident memory of the process in bytes, not counting mapped files such as the binary. Returns 0 if
 /// `/proc` is not available.
@@ -171,9 +171,9 @@ pub fn resident_bytes() -> usize {
     kib.unwrap_or(0usize) << 10
 }
 
-impl Process {
+impl ProcessMemory {
     /// Returns `count` eighths of the limit, in bytes.
-    fn eighths(&self, count: usize) -> usize {
+    fn eighths_of_limit(&self, count: usize) -> usize {
         self.limit.load(Ordering::Relaxed) / 8 * count
     }
 
@@ -188,19 +188,19 @@ impl Process {
     }
 }
 
-impl table::memory::Meter for Process {
+impl table::memory::Meter for ProcessMemory {
     fn pressure(&self, more: usize) -> (MemoryPressure, usize) {
         let used = self.used_bytes();
         let pressure = match used.saturating_add(more) {
-            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => MemoryPressure::Critical,
-            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.0) => MemoryPressure::High,
+            after if after >= self.eighths_of_limit(PRESSURE_AT_EIGHTHS.1) => MemoryPressure::Critical,
+            after if after >= self.eighths_of_limit(PRESSURE_AT_EIGHTHS.0) => MemoryPressure::High,
             _ => MemoryPressure::Low,
         };
         (pressure, used)
     }
 
     fn operator_headroom(&self) -> isize {
-        self.eighths(SPILL_AT_EIGHTHS).cast_signed() - self.used_bytes().cast_signed()
+        self.eighths_of_limit(SPILL_AT_EIGHTHS).cast_signed() - self.used_bytes().cast_signed()
     }
 
     #[allow(unsafe_code)]
@@ -217,9 +217,9 @@ impl table::memory::Meter for Process {
     }
 
     fn lacks(&self, more: usize) -> bool {
-        let Some(room) = self.eighths(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
+        let Some(room) = self.eighths_of_limit(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
         let lacks_after_purge = || {
-            command(c"arena.4096.purge");
+            run_jemalloc_command(c"arena.4096.purge");
             resident_bytes() > room
         };
         if resident_bytes() <= room || !lacks_after_purge() {
@@ -244,7 +244,7 @@ fn thread_counter(name: &CStr) -> Option<*const u64> {
 
 /// Runs a command of jemalloc that has no argument and no result. In `name`, the arena 4096 means all arenas.
 #[allow(unsafe_code)]
-fn command(name: &CStr) {
+fn run_jemalloc_command(name: &CStr) {
     // SAFETY: no pointer is passed but the name.
     unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
 }

@@ -13,10 +13,10 @@ use crate::{memory, process::Server, replication_status, storage::Storage};
 
 /// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
 pub async fn scrape(server: &Server) -> String {
-    let scrape = Scrape::default();
+    let scrape = ScrapeRegistry::default();
     if let Some(gateway) = server.sql_listener.gateway().filter(|_| server.node.pd_counts().is_some()) {
         match replication_status::fetch(gateway).await {
-            Ok(status) => replication(&scrape, &status),
+            Ok(status) => add_replication_metrics(&scrape, &status),
             Err(error) => tracing::debug!(%error, "the metrics of replication are left out"),
         }
     }
@@ -25,26 +25,26 @@ pub async fn scrape(server: &Server) -> String {
 
 /// Renders the metrics that a node has without asking others.
 pub fn exposition(server: &Server) -> String {
-    render(Scrape::default(), server)
+    render(ScrapeRegistry::default(), server)
 }
 
-fn render(scrape: Scrape, server: &Server) -> String {
-    process(&scrape, server);
-    statements(&scrape, server);
-    storage(&scrape, server);
-    links(&scrape, &server.node.links());
-    damage(&scrape, server);
+fn render(scrape: ScrapeRegistry, server: &Server) -> String {
+    add_process_metrics(&scrape, server);
+    add_statement_metrics(&scrape, server);
+    add_storage_metrics(&scrape, server);
+    add_link_metrics(&scrape, &server.node.links());
+    add_damage_metrics(&scrape, server);
     if let Some(counts) = server.node.pd_counts() {
-        pd(&scrape, &counts);
+        add_pd_metrics(&scrape, &counts);
     }
     if let Some(counts) = server.node.verify_counts() {
-        verified(&scrape, &counts);
+        add_verify_metrics(&scrape, &counts);
     }
     if let Some(counts) = server.node.gc_counts() {
-        collected(&scrape, &counts);
+        add_gc_metrics(&scrape, &counts);
     }
     if let Some(counts) = server.node.past_reads() {
-        past_read_counters(&scrape, counts);
+        add_follower_read_metrics(&scrape, counts);
     }
     let mut families = scrape.0.gather();
     families.extend(server.sql_listener.counters().statement_seconds.collect());
@@ -64,7 +64,7 @@ fn render(scrape: Scrape, server: &Server) -> String {
     })
 }
 
-fn process(scrape: &Scrape, server: &Server) {
+fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let counters = server.sql_listener.counters();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
@@ -105,7 +105,7 @@ fn process(scrape: &Scrape, server: &Server) {
     scrape.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
 }
 
-fn statements(scrape: &Scrape, server: &Server) {
+fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway());
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
@@ -119,11 +119,11 @@ fn statements(scrape: &Scrape, server: &Server) {
         let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];
         scrape.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
         let seconds = Counter::with_opts(opts("lock_wait_seconds_total", "Time spent in this store's lock queues."));
-        scrape.enter(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
+        scrape.register(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
     }
 }
 
-fn storage(scrape: &Scrape, server: &Server) {
+fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let (disk, version) = (server.node.disk_space(), server.node.version());
     scrape.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
     scrape.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
@@ -145,7 +145,7 @@ fn storage(scrape: &Scrape, server: &Server) {
     }
 }
 
-fn links(scrape: &Scrape, links: &[node::links::LinkStatus]) {
+fn add_link_metrics(scrape: &ScrapeRegistry, links: &[node::links::LinkStatus]) {
     let stores = Vec::from_iter(links.iter().map(|link| link.peer.0.to_string()));
     let labelled = || stores.iter().map(|store| vec![store.as_str()]).zip(links);
     let relayed = Vec::from_iter(labelled().map(|(store, link)| (store, u64::from(link.relay.is_some()))));
@@ -156,7 +156,7 @@ fn links(scrape: &Scrape, links: &[node::links::LinkStatus]) {
         &relayed,
     );
     let latencies = labelled().map(|(store, link)| (store, link.latency.map(|latency| latency.as_secs_f64())));
-    scrape.seconds(
+    scrape.seconds_gauges(
         "link_latency_seconds",
         "Mean round trip of the direct link, unless it is down.",
         &["store"],
@@ -164,7 +164,7 @@ fn links(scrape: &Scrape, links: &[node::links::LinkStatus]) {
     );
 }
 
-fn damage(scrape: &Scrape, server: &Server) {
+fn add_damage_metrics(scrape: &ScrapeRegistry, server: &Server) {
     let Storage { damage, data_dir, scrubber, .. } = &server.storage;
     let help = "1 from the discovery of a damaged file until the store's replicas are rebuilt.";
     scrape.gauge("store_damaged", help, (damage.is_set() || server.node.is_rebuilding()).into());
@@ -176,7 +176,7 @@ fn damage(scrape: &Scrape, server: &Server) {
     scrape.counter("scrub_passes_total", "The scrubber's passes over all files.", load(&scrubber.counts.passes));
 }
 
-fn pd(scrape: &Scrape, counts: &pd::Counts) {
+fn add_pd_metrics(scrape: &ScrapeRegistry, counts: &pd::Counts) {
     scrape.gauge("pd_regions", "Regions of the cluster.", counts.regions);
     scrape.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
     let help = "Regions with fewer voters on connected stores than their policy asks for.";
@@ -199,29 +199,29 @@ fn pd(scrape: &Scrape, counts: &pd::Counts) {
     scrape.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
 
-fn replication(scrape: &Scrape, status: &ReplicationStatus) {
+fn add_replication_metrics(scrape: &ScrapeRegistry, status: &ReplicationStatus) {
     let ReplicationStatus { slots, subscriptions, backup } = status;
     let counts = SLOT_STATES.map(|state| (vec![state], slots.iter().filter(|slot| slot.state == state).count() as u64));
     scrape.gauges("replication_slots", "Replication slots by state.", &["state"], &counts);
     let lags = slots.iter().map(|slot| (vec![&*slot.database, &*slot.name], slot.lag_seconds));
     let help = "Age of the oldest change that a slot's consumer may not have confirmed.";
-    scrape.seconds("replication_slot_lag_seconds", help, &["database", "slot"], lags);
+    scrape.seconds_gauges("replication_slot_lag_seconds", help, &["database", "slot"], lags);
     let count = |state: &str| subscriptions.iter().filter(|subscription| subscription.state == state).count() as u64;
     let counts = SUBSCRIPTION_STATES.map(|state| (vec![state], count(state)));
     scrape.gauges("subscriptions", "Subscriptions by state.", &["state"], &counts);
     let lags = subscriptions.iter().map(|one| (vec![&*one.database, &*one.name], one.lag_seconds));
     let help = "How far a subscription is behind its publisher.";
-    scrape.seconds("subscription_lag_seconds", help, &["database", "subscription"], lags);
+    scrape.seconds_gauges("subscription_lag_seconds", help, &["database", "subscription"], lags);
     let is_failing = backup.as_ref().is_some_and(|backup| backup.error.is_some());
     scrape.gauge("backup_failing", "1 while scheduled backups or their change log fail.", is_failing.into());
     let lags = backup.iter().map(|backup| (vec![], backup.lag_seconds));
-    scrape.seconds("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
+    scrape.seconds_gauges("backup_lag_seconds", "Age of the last time that can be restored.", &[], lags);
     if let Some(time_ms) = backup.as_ref().and_then(|backup| backup.last_backup_ms) {
         scrape.gauge("backup_last_timestamp_seconds", "The time of the newest scheduled backup.", time_ms / 1000);
     }
 }
 
-fn verified(scrape: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
+fn add_verify_metrics(scrape: &ScrapeRegistry, counts: &node::verify::periodic::VerifyCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["equal"], load(&counts.equal)),
@@ -231,14 +231,14 @@ fn verified(scrape: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
     scrape.counters("verify_regions_total", "Regions compared by the slow pass.", &["outcome"], &values);
 }
 
-fn collected(scrape: &Scrape, counts: &node::gc::GcCounts) {
+fn add_gc_metrics(scrape: &ScrapeRegistry, counts: &node::gc::GcCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let description = "Old versions and rollback records that this node has had deleted.";
     scrape.counter("gc_records_total", description, load(&counts.records));
     scrape.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
-fn past_read_counters(scrape: &Scrape, counts: &kv::FollowerReads) {
+fn add_follower_read_metrics(scrape: &ScrapeRegistry, counts: &kv::FollowerReads) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["served"], load(&counts.served)),
@@ -252,12 +252,12 @@ fn past_read_counters(scrape: &Scrape, counts: &kv::FollowerReads) {
 
 /// The registry of one scrape. Registration cannot fail, because each metric name is a unique constant of this file.
 #[derive(Default)]
-struct Scrape(Registry);
+struct ScrapeRegistry(Registry);
 
-type Values<'a> = [(Vec<&'a str>, u64)];
+type LabeledValues<'a> = [(Vec<&'a str>, u64)];
 
-impl Scrape {
-    fn enter<C: Collector + 'static>(&self, result: prometheus::Result<C>, fill: impl FnOnce(&C)) {
+impl ScrapeRegistry {
+    fn register<C: Collector + 'static>(&self, result: prometheus::Result<C>, fill: impl FnOnce(&C)) {
         let metric = result.expect("a name that is valid");
         fill(&metric);
         self.0.register(Box::new(metric)).expect("a name that is there once");
@@ -271,29 +271,29 @@ impl Scrape {
         self.counters(name, help, &[], &[(vec![], value)]);
     }
 
-    fn gauges(&self, name: &str, help: &str, labels: &[&str], values: &Values<'_>) {
-        self.enter(IntGaugeVec::new(opts(name, help), labels), |gauges| {
+    fn gauges(&self, name: &str, help: &str, labels: &[&str], values: &LabeledValues<'_>) {
+        self.register(IntGaugeVec::new(opts(name, help), labels), |gauges| {
             values.iter().for_each(|(label_values, n)| gauges.with_label_values(label_values).set(*n as i64));
         });
     }
 
     /// Adds gauges of seconds. Those without a value are left out.
-    fn seconds<'a>(
+    fn seconds_gauges<'a>(
         &self,
         name: &str,
         help: &str,
         labels: &[&str],
         values: impl Iterator<Item = (Vec<&'a str>, Option<f64>)>,
     ) {
-        self.enter(GaugeVec::new(opts(name, help), labels), |gauges| {
+        self.register(GaugeVec::new(opts(name, help), labels), |gauges| {
             for (label_values, seconds) in values {
                 seconds.into_iter().for_each(|seconds| gauges.with_label_values(&label_values).set(seconds));
             }
         });
     }
 
-    fn counters(&self, name: &str, help: &str, labels: &[&str], values: &Values<'_>) {
-        self.enter(IntCounterVec::new(opts(name, help), labels), |counters| {
+    fn counters(&self, name: &str, help: &str, labels: &[&str], values: &LabeledValues<'_>) {
+        self.register(IntCounterVec::new(opts(name, help), labels), |counters| {
             values.iter().for_each(|(label_values, n)| counters.with_label_values(label_values).inc_by(*n));
         });
     }
@@ -316,8 +316,8 @@ mod tests {
             timestamps: 90,
             ..Default::default()
         };
-        let scrape = Scrape::default();
-        pd(&scrape, &counts);
+        let scrape = ScrapeRegistry::default();
+        add_pd_metrics(&scrape, &counts);
         let text = TextEncoder::new().encode_to_string(&scrape.0.gather()).expect("text");
         for line in [
             "flaredb_pd_operators_running{rule=\"balance-region\"} 2",

@@ -28,7 +28,7 @@ pub struct PreauthListener {
     listener: TcpListener,
     capacity: usize,
     last_number: u64,
-    waiting: Arc<Mutex<PreauthConnections>>,
+    connections: Arc<Mutex<PreauthConnections>>,
 }
 
 /// The unauthenticated connections of each IP address, each with a token that closes it. They are sorted in eviction
@@ -40,15 +40,15 @@ type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToke
 pub struct PreauthPermit {
     /// The client's address.
     pub address: SocketAddr,
-    number: u64,
-    evicted: CancellationToken,
-    waiting: Arc<Mutex<PreauthConnections>>,
+    id: u64,
+    eviction_token: CancellationToken,
+    connections: Arc<Mutex<PreauthConnections>>,
 }
 
 impl PreauthListener {
     /// Wraps a listener that may have at most `capacity` unauthenticated connections.
     pub fn new(listener: TcpListener, capacity: usize) -> PreauthListener {
-        PreauthListener { listener, capacity, last_number: 0, waiting: Arc::default() }
+        PreauthListener { listener, capacity, last_number: 0, connections: Arc::default() }
     }
 
     /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
@@ -56,7 +56,7 @@ impl PreauthListener {
         loop {
             match self.listener.accept().await {
                 Ok((stream, from)) => {
-                    return (stream, self.enter(SocketAddr::new(from.ip().to_canonical(), from.port())));
+                    return (stream, self.issue_permit(SocketAddr::new(from.ip().to_canonical(), from.port())));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
@@ -66,8 +66,8 @@ impl PreauthListener {
         }
     }
 
-    fn enter(&mut self, address: SocketAddr) -> PreauthPermit {
-        let mut waiting = self.waiting.lock();
+    fn issue_permit(&mut self, address: SocketAddr) -> PreauthPermit {
+        let mut waiting = self.connections.lock();
         if waiting.values().map(BTreeMap::len).sum::<usize>() >= self.capacity
             && let Some(busiest) = waiting
                 .values_mut()
@@ -79,14 +79,14 @@ impl PreauthListener {
         self.last_number += 1;
         let (number, evicted) = (self.last_number, CancellationToken::new());
         waiting.entry(address.ip()).or_default().insert((false, number), evicted.clone());
-        PreauthPermit { address, number, evicted, waiting: self.waiting.clone() }
+        PreauthPermit { address, id: number, eviction_token: evicted, connections: self.connections.clone() }
     }
 }
 
 impl PreauthPermit {
     /// Runs `talk`, the connection's handshake or login. Fails if the connection is evicted first to admit a newer one.
     pub async fn unless_evicted<T>(&self, talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        self.evicted
+        self.eviction_token
             .run_until_cancelled(talk)
             .await
             .unwrap_or_else(|| Err(io::Error::other("too many connections wait for their login")))
@@ -98,10 +98,10 @@ impl PreauthPermit {
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if let Some(permits) = self.waiting.lock().get_mut(&self.address.ip())
-            && let Some(evicted) = permits.remove(&(false, self.number))
+        if let Some(permits) = self.connections.lock().get_mut(&self.address.ip())
+            && let Some(evicted) = permits.remove(&(false, self.id))
         {
-            permits.insert((true, self.number), evicted);
+            permits.insert((true, self.id), evicted);
         }
         stream.set_nodelay(true)?;
         Ok(first[0])
@@ -109,10 +109,10 @@ impl PreauthPermit {
 
     /// Unregisters the connection, so that it can no longer be evicted.
     pub fn leave(&self) {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.connections.lock();
         let Some(permits) = waiting.get_mut(&self.address.ip()) else { return };
-        permits.remove(&(false, self.number));
-        permits.remove(&(true, self.number));
+        permits.remove(&(false, self.id));
+        permits.remove(&(true, self.id));
         if permits.is_empty() {
             waiting.remove(&self.address.ip());
         }
@@ -132,13 +132,16 @@ mod tests {
     #[tokio::test]
     async fn a_flood_evicts_only_its_own_connections() {
         let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
-        let mut enter = |host: u8| preauth.enter(([10, 0, 0, host], 1).into());
+        let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into());
         let (other, logged_in) = (enter(1), enter(2));
         logged_in.leave();
         let flood = [2; 5].map(enter);
-        assert_eq!(flood.each_ref().map(|permit| permit.evicted.is_cancelled()), [true, true, true, false, false]);
-        assert!(!other.evicted.is_cancelled() && !logged_in.evicted.is_cancelled());
+        assert_eq!(
+            flood.each_ref().map(|permit| permit.eviction_token.is_cancelled()),
+            [true, true, true, false, false]
+        );
+        assert!(!other.eviction_token.is_cancelled() && !logged_in.eviction_token.is_cancelled());
         drop((other, flood));
-        assert!(preauth.waiting.lock().is_empty());
+        assert!(preauth.connections.lock().is_empty());
     }
 }

@@ -84,12 +84,12 @@ pub struct Server {
     pub settings: NodeSettings,
     /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
     /// Both are stored here until the node's SQL layer starts.
-    engines: (columnar::Engine, SpillSpace),
+    query_engines: (columnar::Engine, SpillSpace),
     /// The data directory and its engines.
     pub storage: Storage,
 }
 
-struct Ports {
+struct Listeners {
     grpc: TcpListener,
     sql: TcpListener,
     http: TcpListener,
@@ -119,7 +119,7 @@ impl Server {
         });
         let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
-        let ports = Ports {
+        let ports = Listeners {
             grpc: bind("--listen", settings.listen).await?,
             sql: bind("--sql-listen", settings.sql_listen).await?,
             http: bind("--http-listen", settings.http_listen).await?,
@@ -163,15 +163,15 @@ impl Server {
             routes,
             stopping: watch::Sender::new(false),
             settings,
-            engines,
+            query_engines: engines,
             storage,
         });
         server.clone().serve(ports);
         Ok(server)
     }
 
-    fn serve(self: Arc<Self>, ports: Ports) {
-        let Ports { grpc, sql, http } = ports;
+    fn serve(self: Arc<Self>, ports: Listeners) {
+        let Listeners { grpc, sql, http } = ports;
         let services = Services {
             node: self.node.clone(),
             sql_listener: self.sql_listener.clone(),
@@ -204,8 +204,8 @@ impl Server {
             pd: Arc::new(self.node.pd_client()),
             clock: Arc::new(SystemClock),
             spawn: Arc::new(self.tasks.clone()),
-            columnar: Some(Arc::new(self.engines.0.clone())),
-            spill: self.engines.1.clone(),
+            columnar: Some(Arc::new(self.query_engines.0.clone())),
+            spill: self.query_engines.1.clone(),
             background: background::runtime(syntax::parse::FUNCTION_THREAD_STACK_BYTES).ok(),
         });
         let sql_node = SqlNode::new(Arc::clone(&gateway), Some(Arc::new(crate::publishers::Publishers)));
@@ -231,7 +231,7 @@ impl Server {
         let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         if !settings.security.insecure && gateway.awaits_first_password() {
-            self.explain_first_password();
+            self.print_password_setup();
         }
         self.node.serve_gateway(gateway.clone());
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
@@ -245,7 +245,7 @@ impl Server {
     }
 
     /// Prints how to set the first password, on standard output so that no log filter hides it.
-    fn explain_first_password(&self) {
+    fn print_password_setup(&self) {
         let dir = self.settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());
         let certs = dir.map(|dir| format!(" --certs-dir {}", dir.display())).unwrap_or_default();
         let command = format!("flaredb ctl --endpoint {}{certs} login set-password postgres", self.settings.advertise);

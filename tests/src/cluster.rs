@@ -42,12 +42,12 @@ fn built_binary() -> PathBuf {
 
 /// One node: its ports, folder and, while it runs, its process.
 pub struct Node {
-    listen: Port,
-    sql: Port,
-    http: Port,
+    listen_port: Port,
+    sql_port: Port,
+    http_port: Port,
     data_dir: PathBuf,
-    log: PathBuf,
-    power: Option<PowerFailure>,
+    log_path: PathBuf,
+    power_failure: Option<PowerFailure>,
     certs: Option<String>,
     process: Option<Child>,
 }
@@ -55,15 +55,15 @@ pub struct Node {
 impl Node {
     /// The node's gRPC address, `127.0.0.1:port`.
     pub fn address(&self) -> String {
-        self.listen.address()
+        self.listen_port.address()
     }
     /// The port of the PostgreSQL wire.
     pub fn sql_port(&self) -> u16 {
-        self.sql.number()
+        self.sql_port.number()
     }
     /// The node's HTTP address, `127.0.0.1:port`.
     pub fn http_address(&self) -> String {
-        self.http.address()
+        self.http_port.address()
     }
     /// The node's data directory.
     pub fn data_dir(&self) -> &Path {
@@ -72,11 +72,11 @@ impl Node {
     /// Makes this node's future disk syncs slow, hang or fail; see [`PowerFailure::suffer`]. The cluster must be
     /// launched with `power`.
     pub fn suffer(&self, fault: Option<&str>) {
-        self.power.as_ref().expect("launched with power").suffer(fault);
+        self.power_failure.as_ref().expect("launched with power").suffer(fault);
     }
     /// Returns everything that the node has logged so far, across restarts.
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        fs::read_to_string(&self.log_path).unwrap_or_default()
     }
     /// Returns the id of the node's process, or `None` while the node is not running.
     pub fn pid(&self) -> Option<u32> {
@@ -105,7 +105,7 @@ impl Node {
     }
     /// Sets a password with `ctl login`.
     pub fn set_password(&self, role: &str, password: &str) -> Result<()> {
-        let file = self.log.with_extension("password");
+        let file = self.log_path.with_extension("password");
         fs::write(&file, password)?;
         output(self.command("ctl").args(["login", "set-password", role]).stdin(File::open(file)?)).map(drop)
     }
@@ -140,7 +140,7 @@ impl Node {
     }
 }
 
-fn folder() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("flaredb-test-").tempdir().expect("temporary folder")
 }
 
@@ -182,12 +182,12 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// The number of nodes that initially formed the cluster. They come first in `nodes`, and make up the `--join`
     /// list.
-    founders: usize,
+    initial_nodes: usize,
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
     /// The zone label of each node, by index. Nodes beyond the end of this list have no zone.
     zones: Vec<String>,
-    power: bool,
+    simulates_power_failure: bool,
     certs: Option<String>,
 }
 
@@ -200,13 +200,13 @@ impl Cluster {
     /// Like `launch`, with extra arguments for each `flaredb start`. `power` enables simulated power failures.
     pub fn launch_with(nodes: usize, extra_args: &[&str], power: bool) -> Cluster {
         let extra_args = extra_args.iter().map(|&a| a.into()).collect();
-        Self::found(Cluster {
+        Self::bootstrap(Cluster {
             nodes: vec![],
-            founders: nodes,
-            dir: folder(),
+            initial_nodes: nodes,
+            dir: temp_dir(),
             extra_args,
             zones: vec![],
-            power,
+            simulates_power_failure: power,
             certs: None,
         })
     }
@@ -214,13 +214,13 @@ impl Cluster {
     /// Starts one node for each entry of `zones`, labelled with that zone. Does not wait for the nodes to become ready.
     pub fn launch_in_zones(zones: &[&str]) -> Cluster {
         let (founders, zones) = (zones.len(), zones.iter().map(|&zone| zone.into()).collect());
-        Self::found(Cluster {
+        Self::bootstrap(Cluster {
             nodes: vec![],
-            founders,
-            dir: folder(),
+            initial_nodes: founders,
+            dir: temp_dir(),
             extra_args: vec![],
             zones,
-            power: false,
+            simulates_power_failure: false,
             certs: None,
         })
     }
@@ -228,7 +228,7 @@ impl Cluster {
     /// Starts a cluster with TLS on all ports, and waits until it serves. No role has a password yet. Certificates are
     /// created for `node` and `client.admin`.
     pub fn start_secured(nodes: usize) -> Cluster {
-        let dir = folder();
+        let dir = temp_dir();
         let certs = dir.path().join("certs").display().to_string();
         for verb in
             [&["create-ca"][..], &["create-node", "127.0.0.1", "localhost"], &["create-client", "admin", "--admin"]]
@@ -236,13 +236,13 @@ impl Cluster {
             output(Command::new(binary()).args(["cert", "--certs-dir", &certs]).args(verb))
                 .expect("certificates are made");
         }
-        let cluster = Self::found(Cluster {
+        let cluster = Self::bootstrap(Cluster {
             nodes: vec![],
-            founders: nodes,
+            initial_nodes: nodes,
             dir,
             extra_args: vec![],
             zones: vec![],
-            power: false,
+            simulates_power_failure: false,
             certs: Some(certs),
         });
         cluster.nodes.iter().for_each(|node| drop(node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves")));
@@ -254,10 +254,10 @@ impl Cluster {
         self.certs.as_deref().expect("a secured cluster")
     }
 
-    fn found(mut cluster: Cluster) -> Cluster {
-        let nodes = cluster.founders;
+    fn bootstrap(mut cluster: Cluster) -> Cluster {
+        let nodes = cluster.initial_nodes;
         for n in 1..=nodes {
-            cluster.nodes.push(cluster.node(n));
+            cluster.nodes.push(cluster.new_node(n));
         }
         for index in 0..nodes {
             cluster.start(index);
@@ -265,15 +265,15 @@ impl Cluster {
         cluster
     }
 
-    fn node(&self, n: usize) -> Node {
+    fn new_node(&self, n: usize) -> Node {
         let dir = self.dir.path();
         Node {
-            listen: Port::reserve(),
-            sql: Port::reserve(),
-            http: Port::reserve(),
+            listen_port: Port::reserve(),
+            sql_port: Port::reserve(),
+            http_port: Port::reserve(),
             data_dir: dir.join(format!("node{n}")),
-            log: dir.join(format!("node{n}.log")),
-            power: self.power.then(|| PowerFailure::new(dir, &format!("node{n}"))),
+            log_path: dir.join(format!("node{n}.log")),
+            power_failure: self.simulates_power_failure.then(|| PowerFailure::new(dir, &format!("node{n}"))),
             certs: self.certs.clone(),
             process: None,
         }
@@ -282,7 +282,7 @@ impl Cluster {
     /// Starts one more node, which joins the cluster, and returns its index.
     pub fn join(&mut self) -> usize {
         let index = self.nodes.len();
-        self.nodes.push(self.node(index + 1));
+        self.nodes.push(self.new_node(index + 1));
         self.start(index);
         index
     }
@@ -316,18 +316,18 @@ impl Cluster {
 
     /// Starts the process of a node that does not run.
     pub fn start(&mut self, index: usize) {
-        let join: Vec<_> = self.nodes[..self.founders].iter().map(Node::address).collect();
+        let join: Vec<_> = self.nodes[..self.initial_nodes].iter().map(Node::address).collect();
         let node = &mut self.nodes[index];
         assert!(node.process.is_none(), "node {index} runs already");
-        let log = File::options().create(true).append(true).open(&node.log).expect("log file");
+        let log = File::options().create(true).append(true).open(&node.log_path).expect("log file");
         let mut command = Command::new(binary());
         command
             .arg("start")
             .arg("--data-dir")
             .arg(&node.data_dir)
-            .args(["--listen", &node.listen.address()])
-            .args(["--sql-listen", &node.sql.address()])
-            .args(["--http-listen", &node.http.address()])
+            .args(["--listen", &node.listen_port.address()])
+            .args(["--sql-listen", &node.sql_port.address()])
+            .args(["--http-listen", &node.http_port.address()])
             .args(["--join", &join.join(",")])
             .args(node.certs.as_ref().map_or(vec!["--insecure"], |dir| vec!["--certs-dir", dir]))
             .args(&self.extra_args)
@@ -335,7 +335,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("log file"))
             .stderr(log);
-        if let Some(power) = &node.power {
+        if let Some(power) = &node.power_failure {
             power.wire(&mut command);
         }
         node.process = Some(command.spawn().expect("flaredb starts"));
@@ -355,7 +355,7 @@ impl Cluster {
         indexes.iter().for_each(|&index| self.reap(index));
         let lose = |&index: &usize| {
             let node = &self.nodes[index];
-            node.power.as_ref().expect("launched with power").fail(&node.data_dir)
+            node.power_failure.as_ref().expect("launched with power").fail(&node.data_dir)
         };
         indexes.iter().map(lose).sum()
     }
@@ -426,7 +426,7 @@ impl Drop for Cluster {
             for node in &self.nodes {
                 let log = node.log();
                 let tail: Vec<_> = log.lines().rev().take(20).collect();
-                eprintln!("--- last lines of {}", node.log.display());
+                eprintln!("--- last lines of {}", node.log_path.display());
                 tail.iter().rev().for_each(|line| eprintln!("{line}"));
             }
         }

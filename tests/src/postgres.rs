@@ -96,7 +96,7 @@ impl Postgres {
 
     /// Builds the command for a PostgreSQL program. The server refuses to run as root, so root runs it as postgres.
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let program = programs().join(program);
+        let program = bin_dir().join(program);
         let mut command = match is_root() {
             true => {
                 let mut command = Command::new("runuser");
@@ -122,7 +122,7 @@ impl Drop for Postgres {
 /// Returns the path of the cached template data directory, next to the test binary. The name contains a hash of the OS
 /// user, initdb's modification time and its arguments, so that a stale template is not reused.
 fn template_path() -> PathBuf {
-    let installed = fs::metadata(programs().join("initdb")).and_then(|file| file.modified()).ok();
+    let installed = fs::metadata(bin_dir().join("initdb")).and_then(|file| file.modified()).ok();
     let mut hasher = DefaultHasher::new();
     (rustix::process::geteuid().as_raw(), installed, INITDB_ARGUMENTS).hash(&mut hasher);
     let binary = std::env::current_exe().expect("the path of the test's binary");
@@ -140,7 +140,7 @@ fn is_root() -> bool {
 }
 
 /// The folder of the server's programs: Debian's, or the one of the `pg_config` in PATH.
-fn programs() -> PathBuf {
+fn bin_dir() -> PathBuf {
     let debian = Path::new("/usr/lib/postgresql").join(VERSION).join("bin");
     if fs::exists(debian.join("postgres")).is_ok_and(|exists| exists) {
         return debian;

@@ -21,7 +21,7 @@ use crate::source;
 pub struct PowerFailure {
     shim: PathBuf,
     journal: PathBuf,
-    fault: PathBuf,
+    fault_file: PathBuf,
 }
 
 impl PowerFailure {
@@ -40,17 +40,17 @@ impl PowerFailure {
                 .expect("a C compiler");
             assert!(status.success(), "the shim compiles");
         }
-        PowerFailure { shim, journal: dir.join(format!("{name}.syncs")), fault: dir.join(format!("{name}.fault")) }
+        PowerFailure { shim, journal: dir.join(format!("{name}.syncs")), fault_file: dir.join(format!("{name}.fault")) }
     }
 
     /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see `tests/shim/disk.c`). `None`
     /// clears it.
     pub fn suffer(&self, fault: Option<&str>) {
         // Write a temporary file and rename it, so that the node's process never reads a partial file.
-        let next_path = self.fault.with_extension("next");
+        let next_path = self.fault_file.with_extension("next");
         match fault {
-            Some(fault) => fs::write(&next_path, fault).and_then(|()| fs::rename(&next_path, &self.fault)),
-            None => fs::remove_file(&self.fault),
+            Some(fault) => fs::write(&next_path, fault).and_then(|()| fs::rename(&next_path, &self.fault_file)),
+            None => fs::remove_file(&self.fault_file),
         }
         .expect("our own file");
     }
@@ -58,7 +58,7 @@ impl PowerFailure {
     /// Makes `command` preload the library that records its disk syncs and injects disk faults.
     pub fn wire(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.shim);
-        command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault);
+        command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault_file);
     }
 
     /// Simulates the power failure: truncates every file under `data_dir` to the length at its last sync. Returns the

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use super::versions::Versions;
+use super::versions::VersionOrder;
 use crate::show;
 
 /// The kind of an edge: why its source transaction precedes its target.
@@ -34,7 +34,7 @@ pub(super) enum DependencyKind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) to: u32,
-    pub(super) why: DependencyKind,
+    pub(super) kind: DependencyKind,
     /// The list key and the value that prove the dependency; both 0 for session and real-time edges.
     key: u64,
     value: u64,
@@ -43,7 +43,7 @@ pub(super) struct Edge {
 /// The dependency graph. Its vertices are the transactions that took effect, followed by points in time ("moments")
 /// that encode real-time order.
 pub(super) struct Graph<'a> {
-    versions: &'a Versions<'a>,
+    versions: &'a VersionOrder<'a>,
     /// For each vertex that is a transaction, its index in the history. The graph's remaining vertices are points in
     /// time, which encode real-time order.
     transactions: Vec<usize>,
@@ -51,9 +51,9 @@ pub(super) struct Graph<'a> {
 }
 
 impl<'a> Graph<'a> {
-    pub(super) fn build(versions: &'a Versions<'a>) -> Graph<'a> {
+    pub(super) fn build(versions: &'a VersionOrder<'a>) -> Graph<'a> {
         let all = 0..versions.transactions.len();
-        let transactions: Vec<usize> = all.filter(|&at| versions.happened(at)).collect();
+        let transactions: Vec<usize> = all.filter(|&at| versions.took_effect(at)).collect();
         let mut vertex = vec![u32::MAX; versions.transactions.len()];
         transactions.iter().enumerate().for_each(|(v, &at)| vertex[at] = v as u32);
         let edges = vec![Vec::new(); transactions.len()];
@@ -67,7 +67,7 @@ impl<'a> Graph<'a> {
 
     fn add(&mut self, from: u32, to: u32, kind: DependencyKind, key: u64, value: u64) {
         if from != to {
-            self.edges[from as usize].push(Edge { to, why: kind, key, value });
+            self.edges[from as usize].push(Edge { to, kind, key, value });
         }
     }
 
@@ -95,12 +95,12 @@ impl<'a> Graph<'a> {
         let versions = self.versions;
         for (at, key, read) in versions.reads() {
             let reader = vertex[at];
-            let found = versions.found(at, key, read);
+            let found = versions.without_own_appends(at, key, read);
             let writer = |value: u64| versions.writer((key, value)).map(|at| vertex[at]);
             if let Some((&last, writer)) = found.last().and_then(|last| Some((last, writer(*last)?))) {
                 self.add(writer, reader, DependencyKind::WriteRead, key, last);
             }
-            let Some(longest) = versions.compatible(key, read) else { continue };
+            let Some(longest) = versions.longest_if_prefix(key, read) else { continue };
             let next = match longest.get(found.len()) {
                 Some(next) => std::slice::from_ref(next),
                 None => versions.unread_appends(key),
@@ -165,7 +165,7 @@ impl<'a> Graph<'a> {
         self.edges.len()
     }
 
-    pub(super) fn is_moment(&self, v: u32) -> bool {
+    pub(super) fn is_time_vertex(&self, v: u32) -> bool {
         v as usize >= self.transactions.len()
     }
 
@@ -177,22 +177,22 @@ impl<'a> Graph<'a> {
     pub(super) fn describe_cycle(&self, circle: &[(u32, Edge)]) -> String {
         let mut lines = Vec::new();
         for &(v, _) in circle {
-            let line = self.versions.show(self.transactions[v as usize]);
+            let line = self.versions.format_transaction(self.transactions[v as usize]);
             if !lines.contains(&line) {
                 lines.push(line);
             }
         }
         for (n, (from, edge)) in circle.iter().enumerate() {
             let to = circle[(n + 1) % circle.len()].0;
-            lines.push(self.reason(*from, to, *edge));
+            lines.push(self.describe_edge(*from, to, *edge));
         }
         lines.join("\n")
     }
 
-    fn reason(&self, from: u32, to: u32, edge: Edge) -> String {
+    fn describe_edge(&self, from: u32, to: u32, edge: Edge) -> String {
         let name = |v: u32| format!("T{}", self.transactions[v as usize]);
         let (a, b, key, value) = (name(from), name(to), edge.key, edge.value);
-        let reason = match edge.why {
+        let reason = match edge.kind {
             DependencyKind::WriteWrite => {
                 let list = self.versions.lists().find(|(k, _)| *k == key).map_or(&[][..], |(_, list)| list);
                 let upto = list.iter().position(|&v| v == value).unwrap_or(list.len());

@@ -28,7 +28,7 @@ use crate::{Anomaly, MalformedHistory, Transaction};
 /// # Errors
 /// Fails if one value was appended twice to one key.
 pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
-    let versions = versions::Versions::infer(transactions)?;
+    let versions = versions::VersionOrder::infer(transactions)?;
     let mut anomalies = versions.anomalies();
     let graph = graph::Graph::build(&versions);
     anomalies.extend(search::cycles(&graph));

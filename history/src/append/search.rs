@@ -55,35 +55,35 @@ fn order_of(kind: DependencyKind) -> Order {
 
 /// The dependency graph as it is searched for one kind of cycle, with only the edges that `rule` allows. A node of this
 /// graph is a pair: a vertex, and the kind of edge by which the search reached that vertex.
-struct Walk<'a> {
+struct CycleSearch<'a> {
     graph: &'a Graph<'a>,
     rule: Rule,
     order: Order,
     /// For each vertex, whether the search may visit it.
-    within: &'a [bool],
+    allowed_vertices: &'a [bool],
 }
 
-impl Walk<'_> {
-    fn states(&self) -> u32 {
+impl CycleSearch<'_> {
+    fn states_per_vertex(&self) -> u32 {
         if matches!(self.rule, Rule::Stale | Rule::Skew) { STATES } else { 1 }
     }
 
     fn len(&self) -> u32 {
-        self.graph.len() as u32 * self.states()
+        self.graph.len() as u32 * self.states_per_vertex()
     }
 
     fn vertex(&self, node: u32) -> u32 {
-        node / self.states()
+        node / self.states_per_vertex()
     }
 
     /// Follows the `n`th edge of `node`, and returns the node that it leads to together with the edge. Returns `None`
     /// if there is no such edge, and `Some(None)` if the search rule forbids it.
-    fn step(&self, node: u32, n: usize) -> Option<Option<(u32, Edge)>> {
+    fn follow_edge(&self, node: u32, n: usize) -> Option<Option<(u32, Edge)>> {
         let edge = *self.graph.edges(self.vertex(node)).get(n)?;
-        let last = node % self.states();
-        let allowed = order_of(edge.why) <= self.order
-            && self.within[edge.to as usize]
-            && match edge.why {
+        let last = node % self.states_per_vertex();
+        let allowed = order_of(edge.kind) <= self.order
+            && self.allowed_vertices[edge.to as usize]
+            && match edge.kind {
                 DependencyKind::WriteWrite | DependencyKind::Process | DependencyKind::Realtime => true,
                 DependencyKind::WriteRead => self.rule >= Rule::Dependencies,
                 DependencyKind::ReadWrite => match self.rule {
@@ -93,20 +93,20 @@ impl Walk<'_> {
                     Rule::All => true,
                 },
             };
-        let state = match edge.why {
-            _ if self.states() == 1 => 0,
+        let state = match edge.kind {
+            _ if self.states_per_vertex() == 1 => 0,
             DependencyKind::ReadWrite => AFTER_READ_WRITE,
             DependencyKind::Process | DependencyKind::Realtime => AFTER_TIME,
             DependencyKind::WriteWrite | DependencyKind::WriteRead => AFTER_DEPENDENCY,
         };
-        Some(allowed.then_some((edge.to * self.states() + state, edge)))
+        Some(allowed.then_some((edge.to * self.states_per_vertex() + state, edge)))
     }
 
     /// Returns the strongly connected components of more than one node (Tarjan's algorithm, with an explicit stack).
     fn components(&self) -> Vec<Vec<u32>> {
         let mut tarjan = Tarjan::new(self.len() as usize);
         for root in 0..self.len() {
-            if self.within[self.vertex(root) as usize] && tarjan.index[root as usize] == UNSEEN {
+            if self.allowed_vertices[self.vertex(root) as usize] && tarjan.index[root as usize] == UNSEEN {
                 tarjan.visit(self, root);
             }
         }
@@ -114,19 +114,19 @@ impl Walk<'_> {
     }
 
     /// Returns a short cycle in a strongly connected component.
-    fn circle(&self, component: &[u32]) -> Vec<(u32, Edge)> {
+    fn short_cycle(&self, component: &[u32]) -> Vec<(u32, Edge)> {
         let members: HashSet<u32> = component.iter().copied().collect();
         let mut starts: Vec<u32> =
-            component.iter().copied().filter(|&node| !self.graph.is_moment(self.vertex(node))).collect();
+            component.iter().copied().filter(|&node| !self.graph.is_time_vertex(self.vertex(node))).collect();
         starts.sort_unstable();
         let every = starts.len().div_ceil(STARTS_MAX).max(1);
-        let circles = starts.iter().step_by(every).filter_map(|&start| self.shortest(start, &members));
+        let circles = starts.iter().step_by(every).filter_map(|&start| self.shortest_cycle(start, &members));
         circles.min_by_key(Vec::len).unwrap_or_default()
     }
 
     /// Returns the shortest cycle through `start`. A real-time dependency between two transactions counts as one edge,
     /// although the graph stores it as a path through points in time.
-    fn shortest(&self, start: u32, members: &HashSet<u32>) -> Option<Vec<(u32, Edge)>> {
+    fn shortest_cycle(&self, start: u32, members: &HashSet<u32>) -> Option<Vec<(u32, Edge)>> {
         let mut came_from: HashMap<u32, (u32, Edge)> = HashMap::new();
         let mut settled: HashSet<u32> = HashSet::new();
         let mut queue = VecDeque::from([(start, None)]);
@@ -137,17 +137,17 @@ impl Walk<'_> {
                 }
                 came_from.insert(node, by);
                 if node == start {
-                    return Some(self.path(start, &came_from));
+                    return Some(self.reconstruct_cycle(start, &came_from));
                 }
             }
             for n in 0.. {
-                let Some(step) = self.step(node, n) else { break };
+                let Some(step) = self.follow_edge(node, n) else { break };
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
                     continue;
                 };
                 // A real-time dependency is a path through vertices that stand for points in time ("moments"). Count
                 // the whole path as one edge, by giving length 0 to every edge that leaves a moment.
-                match self.graph.is_moment(self.vertex(node)) {
+                match self.graph.is_time_vertex(self.vertex(node)) {
                     true => queue.push_front((to, Some((node, edge)))),
                     false => queue.push_back((to, Some((node, edge)))),
                 }
@@ -156,12 +156,12 @@ impl Walk<'_> {
         None
     }
 
-    fn path(&self, start: u32, came_from: &HashMap<u32, (u32, Edge)>) -> Vec<(u32, Edge)> {
+    fn reconstruct_cycle(&self, start: u32, came_from: &HashMap<u32, (u32, Edge)>) -> Vec<(u32, Edge)> {
         let mut steps = Vec::new();
         let mut node = start;
         loop {
             let (from, edge) = came_from[&node];
-            if !self.graph.is_moment(self.vertex(from)) {
+            if !self.graph.is_time_vertex(self.vertex(from)) {
                 steps.push((self.vertex(from), edge));
             }
             node = from;
@@ -205,12 +205,12 @@ impl Tarjan {
         self.on_stack[node as usize] = true;
     }
 
-    fn visit(&mut self, walk: &Walk<'_>, root: u32) {
+    fn visit(&mut self, walk: &CycleSearch<'_>, root: u32) {
         self.enter(root);
         let mut calls: Vec<(u32, usize)> = vec![(root, 0)];
         while let Some((node, n)) = calls.last_mut() {
             let node = *node;
-            match walk.step(node, *n) {
+            match walk.follow_edge(node, *n) {
                 Some(step) => {
                     *n += 1;
                     let Some((to, _)) = step else { continue };
@@ -249,7 +249,7 @@ impl Tarjan {
 /// Returns the cycles of the graph as anomalies, the most severe first.
 pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     let everywhere = vec![true; graph.len()];
-    let all = Walk { graph, rule: Rule::All, order: Order::Realtime, within: &everywhere };
+    let all = CycleSearch { graph, rule: Rule::All, order: Order::Realtime, allowed_vertices: &everywhere };
     let components = all.components();
     // Restrict the search to vertices that lie on some cycle. Usually there are none.
     let mut within = vec![false; graph.len()];
@@ -261,13 +261,13 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     let mut reported: Vec<(Rule, Order, HashSet<u32>)> = Vec::new();
     for order in ORDERS {
         for rule in RULES {
-            let walk = Walk { graph, rule, order, within: &within };
+            let walk = CycleSearch { graph, rule, order, allowed_vertices: &within };
             let mut circles = 0;
             for component in walk.components() {
                 let is_told = reported.iter().any(|(worse, less, members)| {
                     *worse <= rule && *less <= order && component.iter().any(|&n| members.contains(&walk.vertex(n)))
                 });
-                let circle = if is_told || circles == CIRCLES_MAX { Vec::new() } else { walk.circle(&component) };
+                let circle = if is_told || circles == CIRCLES_MAX { Vec::new() } else { walk.short_cycle(&component) };
                 if circle.is_empty() {
                     continue;
                 }
@@ -283,8 +283,8 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
 /// Turns a dependency cycle into an anomaly. The anomaly's kind follows from the cycle's edges, not from the search
 /// rule that found the cycle.
 fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
-    let order = circle.iter().map(|(_, edge)| order_of(edge.why)).max().unwrap_or(Order::Data);
-    let reason = |n: usize| circle[n % circle.len()].1.why;
+    let order = circle.iter().map(|(_, edge)| order_of(edge.kind)).max().unwrap_or(Order::Data);
+    let reason = |n: usize| circle[n % circle.len()].1.kind;
     let anti: Vec<usize> = (0..circle.len()).filter(|&n| reason(n) == DependencyKind::ReadWrite).collect();
     let before = |&n: &usize| reason(n + circle.len() - 1);
     let kind = match anti.len() {

@@ -10,11 +10,11 @@ use proto::{
 };
 use raftstore::engine::Snapshot;
 
-use super::{BlockLimits, keys::Keys};
+use super::{BlockLimits, keys::PrefixCompressedKeys};
 use crate::{
     ScanChunk, StoreScan,
     mvcc::{BypassedLocks, MvccError, Reader},
-    sorted_run::shared_len,
+    sorted_run::common_prefix_len,
 };
 
 /// A block ends after this many bytes of stored rows, so that its columns fit into a message.
@@ -30,7 +30,7 @@ pub struct Block {
     pub spec: Bytes,
     /// The block's memory use, in bytes.
     pub bytes: usize,
-    keys: Keys,
+    keys: PrefixCompressedKeys,
     columns: ScanChunk,
     statistics: Vec<Interval>,
 }
@@ -90,13 +90,14 @@ impl Block {
         limits: BlockLimits,
     ) -> Result<Option<(Block, Vec<Bytes>)>, MvccError> {
         let mut sink = read.scan.start(&spec).map_err(MvccError::Pushdown)?;
-        let (mut keys, mut bytes) = (Keys::new(shared_len(&range.start, &range.end)), 0);
-        let walked = Reader::new(read.snapshot).committed(range, read.ts, limits.most_changed(), |key, value| {
-            sink.push(key, value).map_err(MvccError::Pushdown)?;
-            keys.push(key);
-            bytes += key.len() + value.len();
-            Ok(keys.len() < limits.rows && bytes < ROW_BYTES)
-        })?;
+        let (mut keys, mut bytes) = (PrefixCompressedKeys::new(common_prefix_len(&range.start, &range.end)), 0);
+        let walked =
+            Reader::new(read.snapshot).committed(range, read.ts, limits.max_outdated_keys(), |key, value| {
+                sink.push(key, value).map_err(MvccError::Pushdown)?;
+                keys.push(key);
+                bytes += key.len() + value.len();
+                Ok(keys.len() < limits.rows && bytes < ROW_BYTES)
+            })?;
         let Some(walked) = walked else { return Ok(None) };
         let columns = sink.finish().map_err(MvccError::Pushdown)?;
         Ok(Some((Block::new(read, walked.range, walked.newest_ts, spec, keys, columns)?, walked.changed)))
@@ -107,12 +108,12 @@ impl Block {
         range: KeyRange,
         ts: Timestamp,
         spec: Bytes,
-        keys: Keys,
+        keys: PrefixCompressedKeys,
         columns: ScanChunk,
     ) -> Result<Block, MvccError> {
         // Copy the request's bytes: they may be slices that keep a large buffer alive.
         let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
-        let keys = keys.packed(shared_len(&range.start, &range.end));
+        let keys = keys.into_compressed(common_prefix_len(&range.start, &range.end));
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
         let statistics = read.scan.statistics(&columns, &spec).map_err(MvccError::Pushdown)?;
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
@@ -137,7 +138,7 @@ impl Block {
         (spec, intervals): (&Bytes, &[Interval]),
         layer: &DeltaLayer,
     ) -> Result<(ScanChunk, u64), MvccError> {
-        let mut pieces = self.pieces(part, layer);
+        let mut pieces = self.page_slices(part, layer);
         if self.rules_out(intervals) {
             pieces.retain(|piece| matches!(piece, BlockSlice::Newer(..)));
         }
@@ -166,7 +167,8 @@ impl Block {
                 changed.push(key.clone());
             }
         }
-        let (pieces, mut keys) = (self.pieces(&self.range, layer), Keys::new(self.keys.shared()));
+        let (pieces, mut keys) =
+            (self.page_slices(&self.range, layer), PrefixCompressedKeys::new(self.keys.prefix_len()));
         for piece in &pieces {
             match piece {
                 BlockSlice::Kept(rows) => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
@@ -177,7 +179,7 @@ impl Block {
         Ok((Block::new(read, self.range.clone(), read.ts, self.spec.clone(), keys, columns)?, changed))
     }
 
-    fn pieces<'a>(&self, part: &KeyRange, layer: &'a DeltaLayer) -> Vec<BlockSlice<'a>> {
+    fn page_slices<'a>(&self, part: &KeyRange, layer: &'a DeltaLayer) -> Vec<BlockSlice<'a>> {
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
         let (mut pieces, mut next) = (Vec::new(), self.keys.find(&part.start).start);
         for (key, value) in &layer.0 {

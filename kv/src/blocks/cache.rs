@@ -31,9 +31,9 @@ pub enum BlockLookup {
 
 struct Entry {
     block: Arc<Block>,
-    changed: BTreeSet<Bytes>,
+    outdated_keys: BTreeSet<Bytes>,
     bytes: usize,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// A store's cache of column blocks, by their first key. The blocks' key ranges do not overlap.
@@ -50,7 +50,7 @@ pub struct BlockCache {
     last_watch: u64,
 }
 
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
@@ -71,10 +71,10 @@ impl BlockCache {
     /// Returns whether blocks may be built ahead of queries. Such blocks fill at most three quarters of the memory, so
     /// they cause no eviction.
     pub fn has_spare_room(&self) -> bool {
-        self.bytes < self.own_bytes() / 4 * 3
+        self.bytes < self.capacity_bytes() / 4 * 3
     }
 
-    fn own_bytes(&self) -> usize {
+    fn capacity_bytes(&self) -> usize {
         self.limits.memory_bytes.saturating_sub(self.lent_bytes)
     }
 
@@ -82,8 +82,9 @@ impl BlockCache {
     /// the others fit into the rest.
     pub fn lend(&mut self, bytes: usize) {
         self.lent_bytes = bytes;
-        while self.bytes > self.own_bytes()
-            && let Some(start) = self.entries.iter().min_by_key(|(_, entry)| entry.used).map(|(start, _)| start.clone())
+        while self.bytes > self.capacity_bytes()
+            && let Some(start) =
+                self.entries.iter().min_by_key(|(_, entry)| entry.last_used).map(|(start, _)| start.clone())
         {
             self.remove(&start);
         }
@@ -93,7 +94,7 @@ impl BlockCache {
     /// `range` starts inside a cached block, this records writes to that block's range, because the scan may rebuild
     /// it.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
-        let watched = self.holding(&range.start).map_or(range, |entry| &entry.block.range).clone();
+        let watched = self.entry_containing(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
         self.watches.insert(self.last_watch, (watched, Vec::new()));
         self.last_watch
@@ -104,17 +105,17 @@ impl BlockCache {
         self.watches.remove(&watch);
     }
 
-    fn holding(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let (_, entry) = self.entries.range_mut::<[u8], _>(up_to(key)).next_back()?;
+    fn entry_containing(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let (_, entry) = self.entries.range_mut::<[u8], _>(bounds_up_to(key)).next_back()?;
         entry.block.range.contains(key).then_some(entry)
     }
 
     /// Returns the cached block that contains the start of `range`. If there is none, returns the uncached part of
     /// `range` up to the next block.
     pub fn find(&mut self, range: &KeyRange, now: Instant) -> BlockLookup {
-        if let Some(entry) = self.holding(&range.start) {
-            entry.used = now;
-            let changed = entry.changed.iter().filter(|key| range.contains(key));
+        if let Some(entry) = self.entry_containing(&range.start) {
+            entry.last_used = now;
+            let changed = entry.outdated_keys.iter().filter(|key| range.contains(key));
             return BlockLookup::Block(Arc::clone(&entry.block), changed.cloned().collect());
         }
         let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
@@ -135,15 +136,17 @@ impl BlockCache {
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
         }
-        let entry = Entry { block: Arc::clone(block), changed: BTreeSet::new(), bytes: block.bytes, used: now };
+        let entry =
+            Entry { block: Arc::clone(block), outdated_keys: BTreeSet::new(), bytes: block.bytes, last_used: now };
         self.bytes += entry.bytes;
         self.entries.insert(block.range.start.clone(), entry);
-        changed.iter().chain(&since).for_each(|key| self.mark(key));
+        changed.iter().chain(&since).for_each(|key| self.mark_outdated(key));
     }
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached block, or one being built.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
-        let end = self.entries.range::<[u8], _>(up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
+        let end =
+            self.entries.range::<[u8], _>(bounds_up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
         !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
     }
 
@@ -155,8 +158,8 @@ impl BlockCache {
         }
         for op in ops {
             match op {
-                WriteOp::Put(Cf::Data, key, _) => self.key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
-                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.key_written(key),
+                WriteOp::Put(Cf::Data, key, _) => self.on_key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_key_written(key),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));
                 }
@@ -171,22 +174,22 @@ impl BlockCache {
         self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());
     }
 
-    fn key_written(&mut self, key: &[u8]) {
-        self.mark(key);
+    fn on_key_written(&mut self, key: &[u8]) {
+        self.mark_outdated(key);
         self.watches.retain(|_, (range, keys)| {
             keys.extend(range.contains(key).then(|| Bytes::copy_from_slice(key)));
-            keys.len() <= self.limits.most_changed()
+            keys.len() <= self.limits.max_outdated_keys()
         });
     }
 
-    fn mark(&mut self, key: &[u8]) {
-        let (most, bytes) = (self.limits.most_changed(), key.len() + KEY_OVERHEAD_BYTES);
-        let has_room = self.bytes + bytes <= self.own_bytes();
-        let Some(entry) = self.holding(key) else { return };
-        if !entry.changed.insert(Bytes::copy_from_slice(key)) {
+    fn mark_outdated(&mut self, key: &[u8]) {
+        let (most, bytes) = (self.limits.max_outdated_keys(), key.len() + KEY_OVERHEAD_BYTES);
+        let has_room = self.bytes + bytes <= self.capacity_bytes();
+        let Some(entry) = self.entry_containing(key) else { return };
+        if !entry.outdated_keys.insert(Bytes::copy_from_slice(key)) {
             return;
         }
-        if entry.changed.len() <= most && has_room {
+        if entry.outdated_keys.len() <= most && has_room {
             entry.bytes += bytes;
             self.bytes += bytes;
         } else {
@@ -197,7 +200,7 @@ impl BlockCache {
 
     /// The blocks that overlap `range`, in key order.
     pub fn blocks_in(&mut self, range: &KeyRange) -> Vec<Arc<Block>> {
-        let first = self.holding(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
+        let first = self.entry_containing(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
         let entries = self.entries.range(first..).take_while(|(start, _)| range.end.is_empty() || **start < range.end);
         entries.map(|(_, entry)| Arc::clone(&entry.block)).collect()
     }
@@ -215,10 +218,10 @@ impl BlockCache {
 
     /// Evicts the least recently used blocks until `bytes` more fit.
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
-        let fits = |cache: &Self| cache.bytes + bytes <= cache.own_bytes();
+        let fits = |cache: &Self| cache.bytes + bytes <= cache.capacity_bytes();
         if !fits(self) {
-            let idle = self.entries.iter().filter(|(_, entry)| now.since(entry.used) >= PROTECTED_FOR);
-            let mut idle = BTreeSet::from_iter(idle.map(|(start, entry)| (entry.used, start.clone())));
+            let idle = self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= PROTECTED_FOR);
+            let mut idle = BTreeSet::from_iter(idle.map(|(start, entry)| (entry.last_used, start.clone())));
             while !fits(self)
                 && let Some((_, start)) = idle.pop_first()
             {

@@ -3,21 +3,21 @@
 use std::{cmp::Ordering, ops::Range};
 
 /// Sorted keys, stored without their common prefix. Integer keys take two or three bytes each.
-pub(super) struct Keys {
-    shared: usize,
+pub(super) struct PrefixCompressedKeys {
+    prefix_len: usize,
     suffixes: Vec<u8>,
     count: usize,
     /// Where each suffix ends. Empty while all suffixes have the same length.
     ends: Vec<u32>,
 }
 
-impl Keys {
+impl PrefixCompressedKeys {
     /// Creates an empty list for keys whose first `shared` bytes are the same.
-    pub(super) fn new(shared: usize) -> Keys {
-        Keys { shared, suffixes: Vec::new(), count: 0, ends: Vec::new() }
+    pub(super) fn new(shared: usize) -> PrefixCompressedKeys {
+        PrefixCompressedKeys { prefix_len: shared, suffixes: Vec::new(), count: 0, ends: Vec::new() }
     }
-    pub(super) fn shared(&self) -> usize {
-        self.shared
+    pub(super) fn prefix_len(&self) -> usize {
+        self.prefix_len
     }
     pub(super) fn len(&self) -> usize {
         self.count
@@ -27,7 +27,7 @@ impl Keys {
         self.suffixes.len() + size_of_val(&self.ends[..])
     }
     pub(super) fn push(&mut self, key: &[u8]) {
-        self.push_suffix(&key[self.shared..]);
+        self.push_suffix(&key[self.prefix_len..]);
     }
     pub(super) fn push_suffix(&mut self, suffix: &[u8]) {
         if self.ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {
@@ -50,10 +50,10 @@ impl Keys {
 
     /// Shrinks the list's memory: strips the first `shared` bytes, which all keys must have in common, and frees spare
     /// capacity.
-    pub(super) fn packed(mut self, shared: usize) -> Keys {
-        if shared > self.shared {
-            let mut shorter = Keys::new(shared);
-            (0..self.count).for_each(|at| shorter.push_suffix(&self.suffix(at)[shared - self.shared..]));
+    pub(super) fn into_compressed(mut self, shared: usize) -> PrefixCompressedKeys {
+        if shared > self.prefix_len {
+            let mut shorter = PrefixCompressedKeys::new(shared);
+            (0..self.count).for_each(|at| shorter.push_suffix(&self.suffix(at)[shared - self.prefix_len..]));
             self = shorter;
         }
         self.suffixes.shrink_to_fit();
@@ -66,7 +66,7 @@ impl Keys {
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low.midpoint(high);
-            match self.suffix(middle).cmp(&key[self.shared..]) {
+            match self.suffix(middle).cmp(&key[self.prefix_len..]) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return middle..middle + 1,
                 Ordering::Greater => high = middle,
@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn keys_are_found_with_one_length_and_with_several() {
         for (all, bytes) in [(&["taa", "tab", "tad"][..], 3), (&["ta", "tab", "tadd"], 15)] {
-            let mut keys = Keys::new(1);
+            let mut keys = PrefixCompressedKeys::new(1);
             all.iter().for_each(|key| keys.push(key.as_bytes()));
-            let keys = keys.packed(2);
+            let keys = keys.into_compressed(2);
             assert_eq!(Vec::from_iter(all.iter().map(|key| keys.find(key.as_bytes()))), [0..1, 1..2, 2..3]);
             assert_eq!((keys.find(b"tac"), keys.find(b"taz"), keys.bytes()), (2..2, 3..3, bytes));
         }

@@ -49,12 +49,12 @@ impl BlockLimits {
     }
     /// Returns the number of outdated keys above which a scan rebuilds a cached block. Each scan must read such keys
     /// from the engine, so at this number a rebuild pays off after about two scans.
-    pub(crate) fn fold_above(self) -> usize {
+    pub(crate) fn rebuild_threshold(self) -> usize {
         (self.rows / 512).max(1)
     }
     /// Returns the number of outdated keys above which a block is dropped from the cache. Reading that many keys one by
     /// one is slower than scanning the block's whole range.
-    fn most_changed(self) -> usize {
+    fn max_outdated_keys(self) -> usize {
         (self.rows / 8).max(4)
     }
 }

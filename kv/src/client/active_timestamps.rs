@@ -11,7 +11,7 @@ pub(crate) struct ActiveTimestamps(Mutex<BTreeMap<Timestamp, usize>>);
 
 /// Marks a timestamp as in use, which holds back garbage collection, until the guard is dropped.
 pub(crate) struct TimestampGuard {
-    all: Arc<ActiveTimestamps>,
+    registry: Arc<ActiveTimestamps>,
     ts: Timestamp,
 }
 
@@ -19,7 +19,7 @@ impl ActiveTimestamps {
     /// Marks `ts` as in use until the result is dropped.
     pub(crate) fn begin(self: &Arc<Self>, ts: Timestamp) -> TimestampGuard {
         *self.0.lock().entry(ts).or_default() += 1;
-        TimestampGuard { all: self.clone(), ts }
+        TimestampGuard { registry: self.clone(), ts }
     }
 
     /// Returns the oldest timestamp in use.
@@ -30,7 +30,7 @@ impl ActiveTimestamps {
 
 impl Drop for TimestampGuard {
     fn drop(&mut self) {
-        let mut all = self.all.0.lock();
+        let mut all = self.registry.0.lock();
         if let Some(count) = all.get_mut(&self.ts) {
             *count -= 1;
             if *count == 0 {

@@ -20,7 +20,7 @@ impl Jitter {
     }
     /// Returns a random duration between half of `pause` and all of it, so that callers that failed together do not
     /// retry together.
-    fn spread(&self, pause: Duration) -> Duration {
+    fn randomize(&self, pause: Duration) -> Duration {
         let half = pause / 2;
         half + Duration::from_nanos(self.next() % (half.as_nanos() as u64 + 1))
     }
@@ -29,9 +29,9 @@ impl Jitter {
 /// The retry state of one operation: its next pause and its request timeout.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
-    next: Duration,
+    next_pause: Duration,
     max: Duration,
-    lost: u32,
+    unanswered_attempts: u32,
 }
 
 /// The timeout of a request's first attempt. It is short, so that the client soon turns from a hung leader to the new
@@ -39,7 +39,7 @@ pub(crate) struct Backoff {
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Returns the timeout of an attempt after `lost` unanswered ones.
-pub(crate) fn patience(lost: u32) -> Duration {
+pub(crate) fn timeout_after(lost: u32) -> Duration {
     FIRST_PATIENCE * (1 << lost.min(5))
 }
 
@@ -48,42 +48,42 @@ pub(crate) const MANY_KEYS: usize = 512;
 
 /// Returns the timeout for a write of `keys` keys. Retrying a large write early only adds to the load that made it
 /// slow.
-pub(crate) fn patience_for(keys: usize, usual: Duration) -> Duration {
-    if keys >= MANY_KEYS { usual.max(patience(2)) } else { usual }
+pub(crate) fn write_timeout(keys: usize, usual: Duration) -> Duration {
+    if keys >= MANY_KEYS { usual.max(timeout_after(2)) } else { usual }
 }
 
 impl Backoff {
     /// Backoff while searching for a leader. An election takes about a second, so pauses grow to a tenth of that.
     pub(crate) const ROUTING: Backoff =
-        Backoff { next: Duration::from_millis(2), max: Duration::from_millis(100), lost: 0 };
+        Backoff { next_pause: Duration::from_millis(2), max: Duration::from_millis(100), unanswered_attempts: 0 };
     /// Backoff while waiting for another transaction's lock. Most locks are gone within the time of one commit.
     pub(crate) const LOCK: Backoff =
-        Backoff { next: Duration::from_millis(1), max: Duration::from_millis(40), lost: 0 };
+        Backoff { next_pause: Duration::from_millis(1), max: Duration::from_millis(40), unanswered_attempts: 0 };
 
     /// Returns the timeout of the next attempt.
-    pub(crate) fn patience(&self) -> Duration {
-        patience(self.lost)
+    pub(crate) fn attempt_timeout(&self) -> Duration {
+        timeout_after(self.unanswered_attempts)
     }
 
     /// Returns the number of unanswered attempts.
-    pub(crate) fn losses(&self) -> u32 {
-        self.lost
+    pub(crate) fn unanswered_attempts(&self) -> u32 {
+        self.unanswered_attempts
     }
 
     /// Records that an attempt got no response, which lengthens the timeout of the next one.
-    pub(crate) fn lost(&mut self) {
-        self.lost += 1;
+    pub(crate) fn record_no_response(&mut self) {
+        self.unanswered_attempts += 1;
     }
 
     /// Returns the pause before the next attempt, and doubles the following pause up to the maximum.
-    pub(crate) fn next(&mut self, jitter: &Jitter) -> Duration {
-        let pause = self.next;
-        self.next = (pause * 2).min(self.max);
-        jitter.spread(pause)
+    pub(crate) fn next_pause(&mut self, jitter: &Jitter) -> Duration {
+        let pause = self.next_pause;
+        self.next_pause = (pause * 2).min(self.max);
+        jitter.randomize(pause)
     }
 
     /// Returns the pause before retry number `count`, which starts at 1.
     pub(crate) fn nth(self, count: u32, jitter: &Jitter) -> Duration {
-        jitter.spread(self.next.saturating_mul(1 << count.saturating_sub(1).min(16)).min(self.max))
+        jitter.randomize(self.next_pause.saturating_mul(1 << count.saturating_sub(1).min(16)).min(self.max))
     }
 }

@@ -38,7 +38,7 @@ const WRITE_OVERHEAD: usize = 128;
 pub(crate) const NEWEST: u64 = u64::MAX;
 
 /// A placeholder for `Mutation::seen_ts` (the timestamp of the write conflict check) in writes of index entries; see
-/// `Txn::put_covered`. `cover_up_to` fills in a real timestamp before the writes are sent.
+/// `Txn::put_covered`. `set_covered_check_ts` fills in a real timestamp before the writes are sent.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
@@ -70,7 +70,7 @@ pub(crate) enum BufferLookup {
 
 impl Write {
     /// Returns the value that the transaction itself reads after this write.
-    pub(crate) fn own(&self) -> BufferLookup {
+    pub(crate) fn to_lookup(&self) -> BufferLookup {
         match self {
             Write::Put(value) | Write::Insert(value) => BufferLookup::Value(value.clone()),
             Write::Delete | Write::Undone => BufferLookup::Gone,
@@ -80,7 +80,7 @@ impl Write {
 
     /// Returns the mutation kind and value with which this write is spilled (sent to the stores before the commit). A
     /// key that was inserted and deleted again is spilled as a delete.
-    fn spilled(&self) -> (MutationKind, Bytes) {
+    fn to_spill_mutation(&self) -> (MutationKind, Bytes) {
         match self {
             Write::Put(value) => (MutationKind::Put, value.clone()),
             Write::Insert(value) => (MutationKind::Insert, value.clone()),
@@ -114,8 +114,8 @@ struct BufferedWrite {
     generation: u64,
     write: Write,
     /// The key's overwritten writes that running statements still read, with their generations, oldest first.
-    viewed: Vec<(u64, Write)>,
-    lineage: Option<Box<Lineage>>,
+    older_versions: Vec<(u64, Write)>,
+    lineage: Option<Box<RowMoveHistory>>,
     /// Whether the key relies on another key's conflict check, as an index entry relies on its row's. See
     /// [`Buffer::set_covered`].
     is_covered: bool,
@@ -124,10 +124,10 @@ struct BufferedWrite {
 /// The history of a key whose row has changed its primary key, or was deleted and inserted again. A transaction that
 /// waits for the row's lock uses it to find the row afterwards. Plain inserts, updates and deletes need no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Lineage {
+struct RowMoveHistory {
     /// How the transaction has removed the row that this key originally held, if it has: by a delete or by a primary
     /// key change. The number is the sequence number (generation) of that write.
-    departure: Option<(RowRemoval, u64)>,
+    removal: Option<(RowRemoval, u64)>,
     /// If the transaction has moved a row to this key: the key that the row had before the transaction.
     origin: Option<Bytes>,
 }
@@ -135,7 +135,7 @@ struct Lineage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row's primary key was changed. To find the new key, look for the write whose `Lineage::origin` is the old
+    /// The row's primary key was changed. To find the new key, look for the write whose `RowMoveHistory::origin` is the old
     /// key. If there is none, the row was deleted after the change.
     Moved,
     /// The row's primary key was changed, but the new key is not recorded. Transactions that wait for the row cannot
@@ -149,7 +149,7 @@ impl BufferedWrite {
     }
 
     fn row_removal(&self) -> Option<(RowRemoval, u64)> {
-        self.lineage.as_ref()?.departure
+        self.lineage.as_ref()?.removal
     }
 
     fn origin(&self) -> Option<&Bytes> {
@@ -157,31 +157,33 @@ impl BufferedWrite {
     }
 
     /// Returns the key's history of row moves and deletes, as it will be once `write` has overwritten `self`.
-    fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
+    fn lineage_after(&self, write: &Write) -> Option<Box<RowMoveHistory>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
-        let lineage =
-            Lineage { departure: self.row_removal().or(replaced), origin: self.origin().filter(|_| has_row).cloned() };
-        (lineage != Lineage::default()).then(|| Box::new(lineage))
+        let lineage = RowMoveHistory {
+            removal: self.row_removal().or(replaced),
+            origin: self.origin().filter(|_| has_row).cloned(),
+        };
+        (lineage != RowMoveHistory::default()).then(|| Box::new(lineage))
     }
 
     /// Returns the key's newest write whose generation (sequence number) is at most `generation`, and that write's
     /// generation.
-    fn at(&self, generation: u64) -> Option<(u64, &Write)> {
-        let all = self.viewed.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
+    fn write_as_of(&self, generation: u64) -> Option<(u64, &Write)> {
+        let all = self.older_versions.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
         all.rev().find(|(at, _)| *at <= generation)
     }
 
     /// Returns the writes of this key that running statements can still see. A statement sees the newest write whose
     /// sequence number (generation) is at most its entry in the sorted list `views`.
-    fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
-        let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
+    fn versions_visible_to(&self, views: &[u64]) -> Vec<(u64, Write)> {
+        let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.write_as_of(*view)));
         seen.dedup_by_key(|(at, _)| *at);
         seen.into_iter().map(|(at, write)| (at, write.clone())).collect()
     }
 
     fn bytes(&self) -> usize {
-        self.write.bytes() + self.viewed.iter().map(|(_, write)| write.bytes()).sum::<usize>()
+        self.write.bytes() + self.older_versions.iter().map(|(_, write)| write.bytes()).sum::<usize>()
     }
 }
 
@@ -194,18 +196,18 @@ pub(crate) struct Buffer {
     undo: VecDeque<(Bytes, Option<BufferedWrite>)>,
     /// The number of records that were removed from the front of `undo`: no savepoint needed them, or their writes were
     /// already sent to the stores.
-    undone: usize,
+    undo_offset: usize,
     undo_bytes: usize,
     /// The points in the transaction's sequence of writes that savepoints or running reads still refer to.
     marks: UndoMarks,
     savepoints: UndoMarks,
-    views: UndoMarks,
+    statement_marks: UndoMarks,
     /// The sequence number (generation) of the last write, and the statement that made that write, if any. The
     /// statement is given as the sequence number at which it began.
     last_writer: (u64, Option<u64>),
     /// Rows whose key is being changed: they are deleted under the old key, but not yet written under the new one. Maps
     /// the new key to the row's original key and the generation (sequence number) of the delete.
-    moving: BTreeMap<Bytes, (Bytes, u64)>,
+    pending_moves: BTreeMap<Bytes, (Bytes, u64)>,
     histories: HistoryLog,
 }
 
@@ -213,23 +215,23 @@ impl Buffer {
     /// Creates a savepoint. While it is held, overwritten values stay in memory.
     pub(crate) fn savepoint(&mut self) -> BufferPosition {
         self.forget_undo();
-        BufferPosition { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
+        BufferPosition { undo: self.undo_offset + self.undo.len(), mark: self.savepoints.create_mark_with(&self.marks) }
     }
 
     /// Marks the current point in the transaction's writes, so that a scan can tell the earlier writes from later ones.
     pub(crate) fn mark(&self) -> UndoMark {
-        self.marks.hold()
+        self.marks.create_mark()
     }
 
     /// Takes a snapshot of the transaction's own writes for a statement. Until the result is dropped, the current
     /// values stay readable even if they are overwritten.
-    pub(crate) fn view(&self) -> UndoMark {
-        self.views.hold_with(&self.marks)
+    pub(crate) fn mark_statement(&self) -> UndoMark {
+        self.statement_marks.create_mark_with(&self.marks)
     }
 
     /// Records that `statement` makes the next write. If another statement made the previous write, this increments the
     /// write counter (generation), so that two statements never share a generation.
-    pub(crate) fn attribute(&mut self, statement: Option<&UndoMark>) {
+    pub(crate) fn record_writer(&mut self, statement: Option<&UndoMark>) {
         let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
         if self.last_writer == (generation, writer) {
             return;
@@ -244,7 +246,7 @@ impl Buffer {
     }
 
     /// Returns the write generations that savepoints or readers still refer to, sorted.
-    pub(crate) fn marks(&self) -> Vec<u64> {
+    pub(crate) fn live_generations(&self) -> Vec<u64> {
         self.marks.live_generations()
     }
 
@@ -257,7 +259,7 @@ impl Buffer {
     /// Undoes the writes since `savepoint`, which invalidates later savepoints. Writes that were spilled meanwhile are
     /// not undone here.
     pub(crate) fn roll_back_to(&mut self, savepoint: &BufferPosition) {
-        while self.undone + self.undo.len() > savepoint.undo {
+        while self.undo_offset + self.undo.len() > savepoint.undo {
             let Some((key, old)) = self.undo.pop_back() else { break };
             self.undo_bytes -= undo_bytes(&key, old.as_ref());
             let key_bytes = key.len();
@@ -270,7 +272,7 @@ impl Buffer {
             };
             self.bytes -= new.map_or(0, |new| key_bytes + new.bytes());
         }
-        self.moving.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
+        self.pending_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
         self.histories.roll_back_to(savepoint.mark.generation());
         self.marks.advance();
     }
@@ -278,7 +280,7 @@ impl Buffer {
     /// Discards the undo log if no savepoint is held.
     fn forget_undo(&mut self) {
         if !self.undo.is_empty() && self.savepoints.is_empty() {
-            self.undone += self.undo.len();
+            self.undo_offset += self.undo.len();
             self.undo.clear();
             self.undo_bytes = 0;
         }
@@ -292,7 +294,7 @@ impl Buffer {
     }
 
     /// Appends `entry` to the write history of `key`, in the current generation.
-    pub(crate) fn record(&mut self, key: Bytes, entry: history::Entry) {
+    pub(crate) fn record_history(&mut self, key: Bytes, entry: history::Entry) {
         self.histories.push(key, history::Entry { generation: self.marks.next(), ..entry });
     }
 
@@ -303,13 +305,13 @@ impl Buffer {
 
     /// Moves all writes into a new buffer and returns it, so that they can be spilled (sent to the stores before the
     /// commit). This buffer is left empty, and continues the numbering of its writes.
-    pub(crate) fn split(&mut self) -> Buffer {
+    pub(crate) fn take_for_spill(&mut self) -> Buffer {
         self.forget_undo();
         let rest = Buffer {
-            undone: self.undone + self.undo.len(),
+            undo_offset: self.undo_offset + self.undo.len(),
             marks: self.marks.clone(),
             savepoints: self.savepoints.clone(),
-            views: self.views.clone(),
+            statement_marks: self.statement_marks.clone(),
             last_writer: self.last_writer,
             ..Buffer::default()
         };
@@ -318,7 +320,7 @@ impl Buffer {
 
     /// Returns the buffered writes as mutations to spill to the stores, in key order. Each includes the key's earlier
     /// writes that a savepoint or a running statement may still need.
-    pub(crate) fn spilled(&self) -> Vec<Mutation> {
+    pub(crate) fn to_spill_mutations(&self) -> Vec<Mutation> {
         // Keep only a key's last write in each generation. No savepoint lies within a generation, so a rollback cannot
         // return to the earlier ones.
         let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
@@ -326,13 +328,13 @@ impl Buffer {
             replaced.entry(key).or_default().insert(old.generation, &old.write);
         }
         let earlier_write = |(generation, write): (&u64, &&Write)| {
-            let (kind, value) = write.spilled();
+            let (kind, value) = write.to_spill_mutation();
             EarlierWrite { generation: *generation, kind: kind as i32, value }
         };
         let mutation = |(key, dated): (&Bytes, &BufferedWrite)| {
-            let (kind, value) = dated.write.spilled();
+            let (kind, value) = dated.write.to_spill_mutation();
             let mut earlier: BTreeMap<u64, &Write> = replaced.remove(key).unwrap_or_default();
-            earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
+            earlier.extend(dated.older_versions.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
             // If the row's primary key was changed, do not send its new key to the store. The transaction may change
@@ -349,7 +351,7 @@ impl Buffer {
 
     /// Returns whether this transaction has inserted the key, which therefore had no value before.
     pub(crate) fn is_inserted(&self, key: &Bytes) -> bool {
-        matches!(self.write(key), Some(Write::Insert(_) | Write::Undone))
+        matches!(self.get_write(key), Some(Write::Insert(_) | Write::Undone))
     }
 
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
@@ -393,9 +395,9 @@ impl Buffer {
         self.delete(key.clone())?;
         if is_stored_row && let Some(dated) = self.writes.get_mut(&key) {
             let departure = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
-            dated.lineage.get_or_insert_default().departure = Some((departure, dated.generation));
+            dated.lineage.get_or_insert_default().removal = Some((departure, dated.generation));
         }
-        self.moving.extend(new_key.zip(origin.map(|origin| (origin, self.marks.next()))));
+        self.pending_moves.extend(new_key.zip(origin.map(|origin| (origin, self.marks.next()))));
         Ok(())
     }
 
@@ -412,7 +414,7 @@ impl Buffer {
         self.set(key, false, |_| Some(Write::Lock))
     }
 
-    fn write(&self, key: &[u8]) -> Option<&Write> {
+    fn get_write(&self, key: &[u8]) -> Option<&Write> {
         self.writes.get(key).map(|dated| &dated.write)
     }
 
@@ -441,12 +443,13 @@ impl Buffer {
         }
         let mut lineage = old.filter(|_| !is_covered).and_then(|old| old.lineage_after(&write));
         if matches!(write, Write::Put(_) | Write::Insert(_))
-            && let Some((origin, _)) = self.moving.remove(entry.key())
+            && let Some((origin, _)) = self.pending_moves.remove(entry.key())
         {
             lineage.get_or_insert_default().origin = Some(origin);
         }
-        let viewed = old.map(|old| old.seen_by(&self.views.live_generations())).unwrap_or_default();
-        let new = BufferedWrite { generation: self.marks.next(), write, viewed, lineage, is_covered };
+        let viewed =
+            old.map(|old| old.versions_visible_to(&self.statement_marks.live_generations())).unwrap_or_default();
+        let new = BufferedWrite { generation: self.marks.next(), write, older_versions: viewed, lineage, is_covered };
         self.bytes += key_bytes + new.bytes();
         let undone = (!self.savepoints.is_empty()).then(|| entry.key().clone());
         let old = match entry {
@@ -470,7 +473,7 @@ impl Buffer {
     /// Returns the generation (sequence number) of the key's last buffered write, and the resulting value.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         let dated = self.writes.get(key)?;
-        match dated.write.own() {
+        match dated.write.to_lookup() {
             BufferLookup::Value(value) => Some((dated.generation, Some(value))),
             BufferLookup::Gone => Some((dated.generation, None)),
             BufferLookup::Unknown => None,
@@ -478,11 +481,11 @@ impl Buffer {
     }
 
     /// Returns the transaction's own value of `key`. Ignores writes with a sequence number above `generation`.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
+    pub(crate) fn lookup(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.writes
             .get(key)
-            .and_then(|dated| dated.at(generation))
-            .map_or(BufferLookup::Unknown, |(_, write)| write.own())
+            .and_then(|dated| dated.write_as_of(generation))
+            .map_or(BufferLookup::Unknown, |(_, write)| write.to_lookup())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -503,13 +506,15 @@ impl Buffer {
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
         let bounds = (Bound::Included(range.start.as_ref()), upper);
         let inside = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
-        inside.filter_map(move |(key, dated)| dated.at(generation).map(|(_, write)| (key.clone(), write.own())))
+        inside.filter_map(move |(key, dated)| {
+            dated.write_as_of(generation).map(|(_, write)| (key.clone(), write.to_lookup()))
+        })
     }
 
     /// Empties the buffer, and returns its writes as mutations for a prewrite, in key order.
     pub(crate) fn take(&mut self) -> Vec<Mutation> {
         let writes = std::mem::take(&mut self.writes);
-        (self.bytes, self.undo, self.undone, self.undo_bytes, self.moving) = Default::default();
+        (self.bytes, self.undo, self.undo_offset, self.undo_bytes, self.pending_moves) = Default::default();
         let arrivals = writes.iter().filter_map(|(key, dated)| Some((dated.origin()?.clone(), key.clone())));
         let mut new_keys = BTreeMap::from_iter(arrivals);
         let mutation = |(key, dated): (Bytes, BufferedWrite)| {
@@ -540,7 +545,7 @@ impl Buffer {
 
 /// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `set_covered`). Only
 /// versions committed after `ts` conflict with these mutations.
-pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
+pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
 
@@ -562,10 +567,13 @@ mod tests {
         buffer.insert(b("a"), b("1")).unwrap();
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
-        assert_eq!((buffer.own(b"a", NEWEST), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
+        assert_eq!((buffer.lookup(b"a", NEWEST), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
-        assert_eq!((buffer.own(b"b", NEWEST), buffer.own(b"c", NEWEST)), (BufferLookup::Gone, BufferLookup::Unknown));
+        assert_eq!(
+            (buffer.lookup(b"b", NEWEST), buffer.lookup(b"c", NEWEST)),
+            (BufferLookup::Gone, BufferLookup::Unknown)
+        );
         let kinds: Vec<_> = buffer.take().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
         assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
@@ -604,9 +612,9 @@ mod tests {
         buffer.put(b("a"), b("2")).unwrap();
         buffer.put(b("a"), b("3")).unwrap();
         buffer.delete(b("b")).unwrap();
-        let mut spilled = buffer.split();
-        assert_eq!((buffer.len(), spilled.marks()), (0, vec![place.mark.generation()]));
-        let mutations = spilled.spilled();
+        let mut spilled = buffer.take_for_spill();
+        assert_eq!((buffer.len(), spilled.live_generations()), (0, vec![place.mark.generation()]));
+        let mutations = spilled.to_spill_mutations();
         let [a, _] = &mutations[..] else { panic!("{mutations:?}") };
         let earlier: Vec<_> = a.earlier.iter().map(|earlier| (earlier.generation, earlier.kind())).collect();
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
@@ -619,20 +627,20 @@ mod tests {
         assert!(buffer.next_generation() > a.generation);
         drop((place, spilled.take()));
         buffer.put(b("c"), b("1")).unwrap();
-        assert!(buffer.undo.is_empty() && buffer.marks().is_empty());
+        assert!(buffer.undo.is_empty() && buffer.live_generations().is_empty());
     }
 
     #[test]
     fn a_replaced_write_is_kept_while_a_view_reads_it() {
         let mut buffer = Buffer::default();
         buffer.put(b("a"), b("1")).unwrap();
-        let view = buffer.view();
+        let view = buffer.mark_statement();
         buffer.put(b("a"), b("22")).unwrap();
         buffer.delete(b("a")).unwrap();
         buffer.put(b("b"), b("1")).unwrap();
-        let seen = [b"a", b"b"].map(|key| buffer.own(key, view.generation()));
+        let seen = [b"a", b"b"].map(|key| buffer.lookup(key, view.generation()));
         assert_eq!((seen, buffer.bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
-        assert_eq!(buffer.spilled()[0].earlier[0].value, b("1"));
+        assert_eq!(buffer.to_spill_mutations()[0].earlier[0].value, b("1"));
         drop(view);
         buffer.delete(b("a")).unwrap();
         assert_eq!(buffer.bytes(), 3);

@@ -11,8 +11,8 @@ use proto::{
 
 use super::{
     Client, hibernated_regions,
-    locks::resolver::LockWait,
-    read::{follower_read::ReadSource, unexpected, wrong_answer},
+    locks::resolver::LockResolveState,
+    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
 };
 use crate::{Error, Job, JobKind, error::KeyErrorClass};
 
@@ -27,22 +27,22 @@ const PAGES_PER_SLEEPER_LIST: usize = 256;
 /// The state of a scan that finds and resolves the locks in a key range.
 struct LockScan<F> {
     /// The key range that is still to be scanned for locks.
-    rest: KeyRange,
-    sought: FindLocksRequest,
+    remaining_range: KeyRange,
+    request: FindLocksRequest,
     /// A predicate that returns whether a lock found by the scan must be resolved.
-    matters: F,
-    wait: LockWait,
+    must_resolve: F,
+    wait: LockResolveState,
 }
 
 impl<F> LockScan<F> {
     fn new(rest: KeyRange, sought: FindLocksRequest, matters: F) -> Self {
-        LockScan { rest, sought, matters, wait: LockWait::on_range() }
+        LockScan { remaining_range: rest, request: sought, must_resolve: matters, wait: LockResolveState::on_range() }
     }
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
     fn move_to(&mut self, key: Bytes) -> bool {
-        let has_more = !hibernated_regions::is_beyond(&key, &self.rest);
-        self.rest.start = key;
+        let has_more = !hibernated_regions::is_beyond(&key, &self.remaining_range);
+        self.remaining_range.start = key;
         has_more
     }
 }
@@ -59,7 +59,7 @@ impl Client {
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
         let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
-        while self.finish_page(&mut scan, job).await {}
+        while self.resolve_page_with_retry(&mut scan, job).await {}
     }
 
     /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
@@ -73,7 +73,7 @@ impl Client {
         let job = self.jobs().start(JobKind::OldLocks, Bytes::new(), 0);
         let mut scan = LockScan::new(all, older, |_: &LockRecord| true);
         'pass: loop {
-            let clear = match self.sleepers_clear_of(safe_point).await {
+            let clear = match self.lock_free_hibernated_ranges(safe_point).await {
                 Ok(clear) => clear,
                 Err(error) => {
                     job.retry_after(error).await;
@@ -82,9 +82,9 @@ impl Client {
             };
             tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
             for _ in 0..PAGES_PER_SLEEPER_LIST {
-                let has_awake = hibernated_regions::end_of_adjoining(&clear, &scan.rest.start)
+                let has_awake = hibernated_regions::end_of_adjoining(&clear, &scan.remaining_range.start)
                     .is_none_or(|behind| scan.move_to(behind));
-                if !has_awake || !self.finish_page(&mut scan, &job).await {
+                if !has_awake || !self.resolve_page_with_retry(&mut scan, &job).await {
                     break 'pass;
                 }
                 job.advance(1);
@@ -95,9 +95,9 @@ impl Client {
     }
 
     /// Resolves the locks in the next page of the lock scan's results. Returns whether another page follows.
-    async fn finish_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
+    async fn resolve_page_with_retry(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
         loop {
-            match job.batch(self.clear_page(scan)).await {
+            match job.batch(self.try_resolve_page(scan)).await {
                 Ok(Some(next)) => return scan.move_to(next),
                 // This part of the range had locks, whose owners may still be running. Scan it again.
                 Ok(None) => {}
@@ -109,27 +109,31 @@ impl Client {
     /// Fetches the next batch of locks. If none of them has to be resolved, returns the key at which the scan
     /// continues. Otherwise resolves them or waits briefly for their owners, and returns `None` so that the caller
     /// scans the same keys again.
-    async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
-        let sought = &scan.sought;
+    async fn try_resolve_page(
+        &self,
+        scan: &mut LockScan<impl Fn(&LockRecord) -> bool>,
+    ) -> Result<Option<Bytes>, Error> {
+        let sought = &scan.request;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });
-        let (part, reply) = self.call_clipped(&scan.rest, false, ReadSource::Leader, self.deadline(), body).await?;
+        let (part, reply) =
+            self.call_clipped(&scan.remaining_range, false, ReadSource::Leader, self.deadline(), body).await?;
         let Some(kv_response::Body::FindLocks(found)) = reply.response.body else {
             return Err(wrong_answer("find locks"));
         };
         if let Some(error) = found.error {
-            return Err(unexpected(KeyErrorClass::from(error)));
+            return Err(unexpected_key_error(KeyErrorClass::from(error)));
         }
-        // Take only the first lock of each transaction: `clear_lock` also resolves that transaction's locks on later
+        // Take only the first lock of each transaction: `resolve_or_wait` also resolves that transaction's locks on later
         // keys.
         let mut first_locks = BTreeMap::new();
-        for lock in found.locks.iter().filter(|lock| (scan.matters)(lock)) {
+        for lock in found.locks.iter().filter(|lock| (scan.must_resolve)(lock)) {
             first_locks.entry(lock.start_ts).or_insert(lock);
         }
         if first_locks.is_empty() {
             return Ok(Some(if found.resume_key.is_empty() { part.end } else { found.resume_key }));
         }
         for lock in first_locks.into_values() {
-            self.clear_lock(lock, &mut scan.wait, self.deadline()).await?;
+            self.resolve_or_wait(lock, &mut scan.wait, self.deadline()).await?;
         }
         Ok(None)
     }

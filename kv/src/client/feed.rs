@@ -21,9 +21,9 @@ use raftstore::Instant;
 use super::{
     Client,
     active_timestamps::TimestampGuard,
-    backoff::{Backoff, patience},
+    backoff::{Backoff, timeout_after},
     locks::resolver::{SWEEP, TxnOutcome},
-    read::{unexpected, wrong_answer},
+    read::{unexpected_key_error, wrong_answer},
     route::Deadline,
 };
 use crate::{
@@ -49,16 +49,16 @@ const MAX_RESOLVED_REGIONS: usize = 4;
 pub struct ChangeScan {
     client: Client,
     /// The step between two rounds; `None` during a round.
-    step: Option<Box<Step>>,
+    step: Option<Box<FeedStep>>,
     /// The running round, which hands the step back.
     round: Option<oneshot::Receiver<FinishedRound>>,
     _in_use: Option<TimestampGuard>,
 }
 
 /// A step after one of its rounds, with that round's outcome.
-type FinishedRound = (Box<Step>, Result<(), Error>);
+type FinishedRound = (Box<FeedStep>, Result<(), Error>);
 
-struct Step {
+struct FeedStep {
     client: Client,
     /// The keys that are still pending, and the transactions that are out of the way.
     query: FeedQuery,
@@ -80,9 +80,9 @@ impl Client {
     pub fn changes(&self, options: FeedOptions) -> ChangeScan {
         let FeedOptions { ranges, since, until, old_values } = options;
         let ranges = ranges.into_iter().filter(|_| since < until).collect();
-        let step = Step {
+        let step = FeedStep {
             client: self.clone(),
-            query: FeedQuery { ranges, since, until, old_values, passed: Vec::new() },
+            query: FeedQuery { ranges, since, until, old_values, bypassed_txns: Vec::new() },
             changes: Vec::new(),
             has_advanced: false,
             exhausted_at: None,
@@ -93,8 +93,12 @@ impl Client {
     }
 
     /// Sends a request for all regions that `store` leads. The result is `None` if the store does not answer.
-    fn ask_store(&self, store: StoreId, request: FeedRequest) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
-        let header = RequestHeader { deadline_ms: patience(0).as_millis() as u64, ..RequestHeader::default() };
+    fn request_store_feed(
+        &self,
+        store: StoreId,
+        request: FeedRequest,
+    ) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
+        let header = RequestHeader { deadline_ms: timeout_after(0).as_millis() as u64, ..RequestHeader::default() };
         let (rpc, body) = (self.inner.rpc.clone(), Some(Body::Feed(request)));
         Box::pin(async move {
             match rpc.call(store, KvRequest { header: Some(header), body }).await.ok()?.response.body? {
@@ -105,13 +109,13 @@ impl Client {
     }
 
     /// Asks for the outcome of the transaction that owns `locks`, and pushes it above `until` or resolves the locks.
-    async fn settle_locks(
+    async fn push_or_resolve_locks(
         &self,
         locks: &[LockRecord],
         until: Timestamp,
         deadline: Deadline,
     ) -> Result<TxnOutcome, Error> {
-        let outcome = self.outcome_of(&locks[0], Some(until), deadline).await?;
+        let outcome = self.lock_owner_status(&locks[0], Some(until), deadline).await?;
         let commit_ts = match outcome {
             TxnOutcome::Committed(commit_ts) => commit_ts,
             TxnOutcome::RolledBack => Timestamp::ZERO,
@@ -153,7 +157,7 @@ impl ChangeScan {
         }
     }
 
-    fn start_round(&mut self, mut step: Box<Step>, deadline: Deadline) {
+    fn start_round(&mut self, mut step: Box<FeedStep>, deadline: Deadline) {
         let (sender, receiver) = oneshot::channel();
         self.round = Some(receiver);
         let task = async move {
@@ -165,15 +169,15 @@ impl ChangeScan {
     }
 }
 
-impl Step {
+impl FeedStep {
     async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
         self.has_advanced = false;
         self.check_until().await?;
         let (now, mut round) = (self.client.inner.clock.now(), Round::default());
         let broadcasts = self.exhausted_at.is_none_or(|at| now.since(at) >= BROADCAST_AGAIN_AFTER);
         let outcome = match broadcasts {
-            true => self.ask_stores(&mut round).await,
-            false => self.ask_region(&mut round, deadline).await,
+            true => self.read_from_stores(&mut round).await,
+            false => self.read_from_region(&mut round, deadline).await,
         };
         self.changes.append(&mut round.changes);
         outcome?;
@@ -181,7 +185,7 @@ impl Step {
             let has_more = round.has_more && (round.has_advanced || !round.locks.is_empty());
             self.exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
         }
-        let is_cleared = self.clear_locks(&round, deadline).await?;
+        let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
         self.has_advanced = round.has_advanced;
         if round.has_advanced {
             self.backoff = Backoff::LOCK;
@@ -195,7 +199,7 @@ impl Step {
 
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn check_until(&self) -> Result<(), Error> {
-        let (until, recent) = (self.query.until, self.client.inner.recent.lock().0);
+        let (until, recent) = (self.query.until, self.client.inner.recent_ts.lock().0);
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         match until <= now {
             true => Ok(()),
@@ -204,19 +208,19 @@ impl Step {
     }
 
     /// Asks all stores, and waits until each pending key has a leader's answer, or all stores have answered.
-    async fn ask_stores(&mut self, round: &mut Round) -> Result<(), Error> {
-        let mut stores = self.client.recent_stores(STORES_RECENT).await?;
+    async fn read_from_stores(&mut self, round: &mut Round) -> Result<(), Error> {
+        let mut stores = self.client.cached_store_ids(STORES_RECENT).await?;
         // This node's own store reads within the call, so the other requests must be sent first.
         let local = self.client.local_store();
         stores.sort_by_key(|store| Some(*store) == local);
         let (request, mut calls) = (FeedRequest::from(&self.query), FuturesUnordered::new());
-        calls.extend(stores.into_iter().map(|store| self.client.ask_store(store, request.clone())));
+        calls.extend(stores.into_iter().map(|store| self.client.request_store_feed(store, request.clone())));
         let (mut unanswered, mut leaders) = (self.query.ranges.clone(), LeadershipCheck::default());
         while !unanswered.is_empty()
             && let Some(answer) = calls.next().await
         {
             let Some((store, response)) = answer else { continue };
-            for page in leaders.confirm(store, checked(response)?) {
+            for page in leaders.add_response(store, check_response(response)?) {
                 unanswered.remove(&KeyRange::from(page.range.clone().unwrap_or_default()));
                 round.accept(page, &mut self.query.ranges);
             }
@@ -229,30 +233,32 @@ impl Step {
     }
 
     /// Asks the leader of the first pending key.
-    async fn ask_region(&mut self, round: &mut Round, deadline: Deadline) -> Result<(), Error> {
+    async fn read_from_region(&mut self, round: &mut Round, deadline: Deadline) -> Result<(), Error> {
         let Some(first) = self.query.ranges.iter().next() else { return Ok(()) };
         let request = FeedRequest::from(&self.query);
         let (_, reply) = self.client.call(&first.start, deadline, || Body::Feed(request.clone())).await?;
         let Some(kv_response::Body::Feed(response)) = reply.response.body else {
             return Err(wrong_answer("change feed"));
         };
-        checked(response)?.pages.into_iter().for_each(|page| round.accept(page, &mut self.query.ranges));
+        check_response(response)?.pages.into_iter().for_each(|page| round.accept(page, &mut self.query.ranges));
         Ok(())
     }
 
     /// Gets the round's blocking locks out of the way, unless their transactions are still committing. Returns whether
     /// that has succeeded for any of them.
-    async fn clear_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
+    async fn resolve_blocking_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
         let (until, mut settling, mut is_cleared) = (self.query.until, Vec::new(), false);
         for locks in round.locks.values().take(MAX_TRANSACTIONS) {
-            settling.push(self.client.settle_locks(locks, until, deadline).boxed());
+            settling.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
         }
         let outcomes = try_join_all(settling).await?;
         for (owner, outcome) in round.locks.keys().zip(outcomes) {
             match outcome {
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => continue,
                 TxnOutcome::Committed(commit_ts) if commit_ts <= until => {}
-                TxnOutcome::Committed(_) | TxnOutcome::RolledBack | TxnOutcome::Above => self.query.passed.push(*owner),
+                TxnOutcome::Committed(_) | TxnOutcome::RolledBack | TxnOutcome::Above => {
+                    self.query.bypassed_txns.push(*owner)
+                }
             }
             is_cleared = true;
         }
@@ -260,6 +266,6 @@ impl Step {
     }
 }
 
-fn checked(mut response: FeedResponse) -> Result<FeedResponse, Error> {
-    response.error.take().map_or(Ok(response), |error| Err(unexpected(KeyErrorClass::from(error))))
+fn check_response(mut response: FeedResponse) -> Result<FeedResponse, Error> {
+    response.error.take().map_or(Ok(response), |error| Err(unexpected_key_error(KeyErrorClass::from(error))))
 }

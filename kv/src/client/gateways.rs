@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// list expires before the request is retried.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
-fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
+fn into_gateway_responses(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
     let answer = |(_, answer)| match answer {
         kv_response::Body::Gateway(answer) => Ok(answer),
         _ => Err(wrong_answer("request to gateways")),
@@ -34,15 +34,15 @@ fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<Gateway
     answers.into_iter().map(answer).collect()
 }
 
-fn is_outlived(answer: &kv_response::Body) -> bool {
+fn is_restart_ack(answer: &kv_response::Body) -> bool {
     matches!(answer, kv_response::Body::Outlive(_))
 }
 
 impl Client {
     /// Sends the same request to all stores in parallel, and returns the responses. Stores that do not answer are left
     /// out.
-    pub(crate) async fn ask_all(&self, body: kv_request::Body) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
-        Ok(self.ask_stores(self.store_ids().await?, body).await)
+    pub(crate) async fn broadcast(&self, body: kv_request::Body) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
+        Ok(self.send_to_stores(self.store_ids().await?, body).await)
     }
 
     async fn store_ids(&self) -> Result<Vec<StoreId>, Error> {
@@ -54,7 +54,7 @@ impl Client {
     }
 
     /// Returns the ids of the cluster's stores, from a list that is at most `age` old.
-    pub(super) async fn recent_stores(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
+    pub(super) async fn cached_store_ids(&self, age: Duration) -> Result<Vec<StoreId>, Error> {
         let known_stores = self.inner.stores.lock().clone();
         match known_stores.filter(|(_, fetched_at)| self.inner.clock.now().since(*fetched_at) < age) {
             Some((stores, _)) => Ok(stores),
@@ -64,13 +64,15 @@ impl Client {
 
     /// Sends a table lock request to all gateways, using a briefly cached list of stores. A node that has just joined
     /// may be missed, and is then treated like one that is down.
-    async fn ask_recent_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        let stores = self.recent_stores(STORES_RECENT).await?;
-        of_gateways(self.ask_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await)
+    async fn broadcast_to_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
+        let stores = self.cached_store_ids(STORES_RECENT).await?;
+        into_gateway_responses(
+            self.send_to_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await,
+        )
     }
 
     /// Sends the same request to `stores` in parallel, and returns the responses that arrive.
-    pub(super) async fn ask_stores(
+    pub(super) async fn send_to_stores(
         &self,
         stores: Vec<StoreId>,
         body: kv_request::Body,
@@ -96,16 +98,16 @@ impl Client {
     pub async fn outlive(&self) -> Result<bool, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();
-        let answers = self.ask_all(kv_request::Body::Outlive(OutliveRequest {})).await?;
+        let answers = self.broadcast(kv_request::Body::Outlive(OutliveRequest {})).await?;
         let reports_outlived =
-            |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_outlived(answer));
+            |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_restart_ack(answer));
         Ok(members.iter().all(reports_outlived))
     }
 
     /// Returns the SQL sessions and their table use for each node that answers.
     pub async fn gateways(&self) -> Result<Vec<(StoreId, GatewayResponse)>, Error> {
         let list = gateway_request::Body::ListSessions(ListSessionsRequest {});
-        let answers = self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(list) })).await?;
+        let answers = self.broadcast(kv_request::Body::Gateway(GatewayRequest { body: Some(list) })).await?;
         let gateway = |(store, answer)| match answer {
             kv_response::Body::Gateway(answer) => Ok((store, answer)),
             _ => Err(wrong_answer("session list")),
@@ -117,18 +119,18 @@ impl Client {
     /// answering node has the session.
     pub async fn signal(&self, signal: SignalRequest) -> Result<bool, Error> {
         let request = GatewayRequest { body: Some(gateway_request::Body::Signal(signal)) };
-        let answers = self.ask_all(kv_request::Body::Gateway(request)).await?;
+        let answers = self.broadcast(kv_request::Body::Gateway(request)).await?;
         Ok(answers.iter().any(|(_, answer)| matches!(answer, kv_response::Body::Gateway(answer) if answer.signalled)))
     }
 
     /// Asks all gateways to stop using a table, so that a session can lock it. Returns the responses that arrive.
     pub async fn call_back(&self, call_back: CallBackRequest) -> Result<Vec<GatewayResponse>, Error> {
-        self.ask_recent_gateways(gateway_request::Body::CallBack(call_back)).await
+        self.broadcast_to_gateways(gateway_request::Body::CallBack(call_back)).await
     }
 
     /// Sends a request to all gateways, and returns the responses that arrive.
     pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
-        of_gateways(self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
+        into_gateway_responses(self.broadcast(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
     }
 
     /// Starts a background job on `key`, unless another node runs the same job, or has completed it less than
@@ -147,13 +149,13 @@ impl Client {
 
     /// Tells all gateways that a session has released some or all of its lock modes on a table.
     pub async fn hand_back(&self, hand_back: HandBackRequest) -> Result<(), Error> {
-        self.ask_recent_gateways(gateway_request::Body::HandBack(hand_back)).await.map(drop)
+        self.broadcast_to_gateways(gateway_request::Body::HandBack(hand_back)).await.map(drop)
     }
 
     /// Tells all gateways that there are new NOTIFY messages for their listening sessions.
     pub async fn poke_listeners(&self) -> Result<(), Error> {
         let poke = GatewayRequest { body: Some(gateway_request::Body::Poke(PokeRequest {})) };
-        self.ask_all(kv_request::Body::Gateway(poke)).await.map(|_| ())
+        self.broadcast(kv_request::Body::Gateway(poke)).await.map(|_| ())
     }
 
     /// The store of this client's own node, if it has one.

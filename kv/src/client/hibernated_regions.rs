@@ -14,20 +14,20 @@ use crate::Error;
 impl Client {
     /// Returns the sorted ranges of hibernating regions that have no lock of a transaction that started before
     /// `safe_point`. Regions of stores that do not answer are not included.
-    pub(super) async fn sleepers_clear_of(&self, safe_point: Timestamp) -> Result<Vec<KeyRange>, Error> {
+    pub(super) async fn lock_free_hibernated_ranges(&self, safe_point: Timestamp) -> Result<Vec<KeyRange>, Error> {
         let request = SleepersRequest { started_before: safe_point.0 };
-        let answers = self.ask_all(kv_request::Body::Sleepers(request)).await?;
+        let answers = self.broadcast(kv_request::Body::Sleepers(request)).await?;
         let sleepers = answers.into_iter().filter_map(|(store, answer)| match answer {
             kv_response::Body::Sleepers(answer) => Some((store, answer)),
             _ => None,
         });
-        Ok(proven(&sleepers.collect::<Vec<_>>()))
+        Ok(confirmed_ranges(&sleepers.collect::<Vec<_>>()))
     }
 }
 
 /// Returns the ranges of the hibernating regions that certainly have no old locks. A leader's report counts only if a
 /// majority of the voters is still in its term, so that no other leader can have been elected. Pure logic, without I/O.
-fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
+fn confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     let term = |(store, answer): &(StoreId, SleepersResponse)| {
         let store = *store;
         answer.terms.iter().map(move |replica| ((store.0, replica.region_id), replica.term)).collect::<Vec<_>>()
@@ -88,13 +88,19 @@ mod tests {
     #[test]
     fn a_sleeper_needs_most_of_its_voters_in_its_term() {
         let sleeper = || store(1, &[(7, 5)], vec![clear(7, 5, "a", "b")]);
-        assert_eq!(proven(&[sleeper(), store(2, &[(7, 5)], vec![])]), [range("a", "b")]);
-        assert_eq!(proven(&[sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 5)], vec![])]), [range("a", "b")]);
-        assert!(proven(&[sleeper()]).is_empty(), "its own word is not enough");
-        assert!(proven(&[sleeper(), store(4, &[(7, 5)], vec![])]).is_empty(), "a learner's store says nothing");
+        assert_eq!(confirmed_ranges(&[sleeper(), store(2, &[(7, 5)], vec![])]), [range("a", "b")]);
+        assert_eq!(
+            confirmed_ranges(&[sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 5)], vec![])]),
+            [range("a", "b")]
+        );
+        assert!(confirmed_ranges(&[sleeper()]).is_empty(), "its own word is not enough");
+        assert!(
+            confirmed_ranges(&[sleeper(), store(4, &[(7, 5)], vec![])]).is_empty(),
+            "a learner's store says nothing"
+        );
         let elected = [sleeper(), store(2, &[(7, 6)], vec![]), store(3, &[(7, 6)], vec![])];
-        assert!(proven(&elected).is_empty(), "somebody else was elected while it slept");
-        assert!(proven(&[sleeper(), store(2, &[(8, 5)], vec![])]).is_empty(), "another region");
+        assert!(confirmed_ranges(&elected).is_empty(), "somebody else was elected while it slept");
+        assert!(confirmed_ranges(&[sleeper(), store(2, &[(8, 5)], vec![])]).is_empty(), "another region");
     }
 
     #[test]

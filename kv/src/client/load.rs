@@ -13,8 +13,8 @@ use super::{
     Client, Route, ScanOptions, Txn,
     backoff::Backoff,
     commit::MAX_REQUEST_BYTES,
-    locks::resolver::LockWait,
-    read::{follower_read::ReadSource, unexpected, wrong_answer},
+    locks::resolver::LockResolveState,
+    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
 };
 use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
@@ -112,7 +112,7 @@ impl Client {
         loop {
             let search = NearestSearch { index: index.clone(), ..NearestSearch::default() };
             let scan = reader.scan(ScanOptions { range: range.clone(), ..ScanOptions::default() });
-            if !scan.nearest(search).awaits_graphs().await? {
+            if !scan.nearest(search).start_graph_builds().await? {
                 return Ok(());
             }
             self.inner.clock.sleep(GRAPH_POLL).await;
@@ -167,24 +167,24 @@ impl Client {
 
     /// Loads `run` with one request to each region that it has keys in.
     async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
-        let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockWait::on_keys());
+        let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockResolveState::on_keys());
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
             let (here, rest) = run.split(|key, _| route.region.range.contains(key));
             let ingest = here.bytes().len() >= self.inner.config.ingest_bytes;
             let request = LoadRequest { run: here.bytes().clone(), ts: ts.0, distinct, ingest };
             // Scale the timeout with the size: a retry would build and replicate the file again.
-            let patience = backoff.patience() * (1 + (here.bytes().len() >> 21) as u32);
-            let attempt = self.attempt(&route, Body::Load(request), patience, deadline).await;
+            let patience = backoff.attempt_timeout() * (1 + (here.bytes().len() >> 21) as u32);
+            let attempt = self.send_once(&route, Body::Load(request), patience, deadline).await;
             if here.bytes().len() >= MAX_REQUEST_BYTES {
-                deadline = self.renewed(deadline, &attempt, &backoff);
+                deadline = self.renew_deadline(deadline, &attempt, &backoff);
             }
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
             match response.error.map(KeyErrorClass::from) {
                 None => (run, backoff, deadline) = (rest, Backoff::ROUTING, self.deadline()),
-                Some(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
-                Some(refusal) => return Err(unexpected(refusal)),
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
         Ok(())

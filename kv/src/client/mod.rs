@@ -58,7 +58,7 @@ pub use self::locks::row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowS
 pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
-pub(crate) use buffer::cover_up_to;
+pub(crate) use buffer::set_covered_check_ts;
 pub use feed::ChangeScan;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
@@ -130,7 +130,7 @@ impl Default for ClientConfig {
 
 /// For each store, how many latest-version reads it had served when it last responded. Such reads have no timestamp, so
 /// the store uses this count to order a commit after them (`newest.rs`).
-type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
+type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
 #[derive(Clone)]
@@ -151,9 +151,9 @@ struct Inner {
     in_use: Arc<ActiveTimestamps>,
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
-    recent: Mutex<(Timestamp, Instant)>,
+    recent_ts: Mutex<(Timestamp, Instant)>,
     /// For each store, its last reported count of latest-version reads. Prewrites send the count back (`newest.rs`).
-    newest_reads: Mutex<Arc<KnownReads>>,
+    newest_reads: Mutex<Arc<StoreReadCounts>>,
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
     hot_rows: HotRows,
@@ -200,7 +200,7 @@ impl Client {
             lock_heartbeat,
             in_use,
             conflicts,
-            recent,
+            recent_ts: recent,
             newest_reads,
             stores,
             hot_rows: HotRows::default(),
@@ -213,13 +213,13 @@ impl Client {
         &self.inner.conflicts
     }
 
-    pub(crate) fn has(&self, bug: Planted) -> bool {
+    pub(crate) fn has_planted_bug(&self, bug: Planted) -> bool {
         self.inner.config.plant.has(bug)
     }
 
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
-        let known_reads = self.known_reads();
+        let known_reads = self.store_read_counts();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known_reads))
     }
 
@@ -238,7 +238,7 @@ impl Client {
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         loop {
             let txn = self.begin().await?;
-            if let Some(reads) = serializable::tracked_reads::TrackedReads::open(self.clone(), txn.start_ts()) {
+            if let Some(reads) = serializable::tracked_reads::TrackedReads::register(self.clone(), txn.start_ts()) {
                 txn.inner.state.lock().reads = Some(reads);
                 return Ok(txn);
             }
@@ -253,7 +253,7 @@ impl Client {
 
     /// A read-only transaction at a timestamp that PD has issued before.
     pub fn begin_at(&self, ts: Timestamp) -> Txn {
-        Txn::reading(self.clone(), ts, ReadSource::Leader)
+        Txn::read_only_at(self.clone(), ts, ReadSource::Leader)
     }
 
     /// Returns the newest committed value of a key without asking PD for a timestamp, for an autocommit read of one
@@ -285,7 +285,7 @@ impl Client {
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
     pub fn oldest_snapshot(&self) -> Option<Timestamp> {
-        self.inner.in_use.oldest().filter(|_| !self.has(Planted::GcUnderReader))
+        self.inner.in_use.oldest().filter(|_| !self.has_planted_bug(Planted::GcUnderReader))
     }
 
     /// The scheduler of this node's background work.
@@ -295,7 +295,7 @@ impl Client {
 
     /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
     /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
-    pub(crate) fn known_reads(&self) -> Arc<KnownReads> {
+    pub(crate) fn store_read_counts(&self) -> Arc<StoreReadCounts> {
         self.inner.newest_reads.lock().clone()
     }
 
@@ -303,7 +303,7 @@ impl Client {
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         let requested_at = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
-        let mut recent = self.inner.recent.lock();
+        let mut recent = self.inner.recent_ts.lock();
         if recent.0 == Timestamp::ZERO {
             self.inner.conflicts.note_first_timestamp(ts);
         }

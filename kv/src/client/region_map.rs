@@ -57,13 +57,13 @@ struct Entry {
     /// dropped and PD is asked.
     misses: usize,
     /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
-    silent: Option<UnresponsiveStore>,
+    unresponsive_store: Option<UnresponsiveStore>,
 }
 
 struct UnresponsiveStore {
     store: StoreId,
     /// How many more `NotLeader` errors that name this store as the leader are ignored, before it is tried again.
-    declines: usize,
+    hints_to_ignore: usize,
 }
 
 impl Entry {
@@ -78,7 +78,7 @@ impl Entry {
     /// Returns the stores that may lead, in order. The unresponsive store is left out unless it is the only voter.
     fn candidates(&self) -> impl Iterator<Item = StoreId> {
         let voters = || self.region.peers.iter().filter(|p| p.role != PeerRole::Learner).map(|p| p.store);
-        let silent = self.silent.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
+        let silent = self.unresponsive_store.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
         voters().filter(move |&store| Some(store) != silent)
     }
 }
@@ -141,11 +141,15 @@ impl RegionMap {
             }
         }
         for start in overlapping {
-            silent = self.by_start.remove(&start).filter(|old| old.region.id == region.id).and_then(|old| old.silent);
+            silent = self
+                .by_start
+                .remove(&start)
+                .filter(|old| old.region.id == region.id)
+                .and_then(|old| old.unresponsive_store);
         }
         let (leader, term, guess) = leadership;
         let region = Arc::new(region);
-        let entry = Entry { region, leader, term, guess, misses: 0, silent };
+        let entry = Entry { region, leader, term, guess, misses: 0, unresponsive_store: silent };
         self.by_start.insert(entry.region.range.start.clone(), entry);
     }
 
@@ -154,8 +158,8 @@ impl RegionMap {
         if let Some(entry) = self.entry_of(route) {
             entry.leader = Some(route.store);
             entry.misses = 0;
-            if entry.silent.as_ref().is_some_and(|s| s.store == route.store) {
-                entry.silent = None;
+            if entry.unresponsive_store.as_ref().is_some_and(|s| s.store == route.store) {
+                entry.unresponsive_store = None;
             }
         }
     }
@@ -163,9 +167,9 @@ impl RegionMap {
     /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
-            entry.silent = Some(UnresponsiveStore { store: route.store, declines: DECLINES });
+            entry.unresponsive_store = Some(UnresponsiveStore { store: route.store, hints_to_ignore: DECLINES });
         }
-        self.miss(route);
+        self.record_leader_miss(route);
     }
 
     /// Records that `key` has become a region boundary. A cached region that reaches across it is removed.
@@ -180,7 +184,7 @@ impl RegionMap {
         match &error.kind {
             Some(Kind::NotLeader(not)) => {
                 let Some(leader) = error.leader_hint() else {
-                    self.miss(route);
+                    self.record_leader_miss(route);
                     return RetryDecision::Pause(0);
                 };
                 self.set_leader(route, leader.store, Term(not.term))
@@ -202,7 +206,7 @@ impl RegionMap {
                 RetryDecision::Pause(0)
             }
             Some(Kind::RegionNotFound(_)) => {
-                self.miss(route);
+                self.record_leader_miss(route);
                 RetryDecision::Pause(0)
             }
             Some(Kind::ServerBusy(busy)) => RetryDecision::Pause(busy.backoff_ms.max(1)),
@@ -228,18 +232,18 @@ impl RegionMap {
         let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
         // A lagging follower may name a former leader, so ignore hints from older terms.
         if term < entry.term || leader == asked_store || entry.region.peer_on(leader).is_none() {
-            self.miss(route);
+            self.record_leader_miss(route);
             return RetryDecision::Pause(0);
         }
         let no_newer = entry.term == Term(0) || term == entry.term;
-        if let Some(silent) = entry.silent.as_mut().filter(|s| s.store == leader && no_newer) {
+        if let Some(silent) = entry.unresponsive_store.as_mut().filter(|s| s.store == leader && no_newer) {
             entry.term = term;
-            silent.declines = silent.declines.saturating_sub(1);
-            if silent.declines > 0 {
-                self.miss(route);
+            silent.hints_to_ignore = silent.hints_to_ignore.saturating_sub(1);
+            if silent.hints_to_ignore > 0 {
+                self.record_leader_miss(route);
                 return RetryDecision::Pause(0);
             }
-            entry.silent = None;
+            entry.unresponsive_store = None;
         }
         let news = entry.leader != Some(leader) || entry.leader == Some(asked_store);
         entry.leader = Some(leader);
@@ -247,7 +251,7 @@ impl RegionMap {
         if news { RetryDecision::Retry } else { RetryDecision::Pause(0) }
     }
 
-    fn miss(&mut self, route: &Route) {
+    fn record_leader_miss(&mut self, route: &Route) {
         let Some(entry) = self.entry_of(route) else { return };
         // Keep the cached leader if another request has meanwhile found a different one.
         if entry.leader.is_some_and(|l| l != route.store) {

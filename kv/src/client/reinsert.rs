@@ -61,7 +61,7 @@ impl Txn {
             if row.value.is_none()
                 && row.commit_ts > snapshot
                 && (self.own(key).is_none() || self.state()?.buffer.is_inserted(key))
-                && !self.state()?.reinserted.contains_key(key)
+                && !self.state()?.reinserted_keys.contains_key(key)
             {
                 if self.has_read(key) {
                     return Err(Error::Conflict { key: key.clone() });
@@ -72,8 +72,9 @@ impl Txn {
         if deleted.is_empty() {
             return Ok(());
         }
-        let visible = self.read_client().read_many(deleted.keys().cloned().collect(), self.at(snapshot)).await?;
-        let reinserted = &mut self.state()?.reinserted;
+        let visible =
+            self.read_client().read_many(deleted.keys().cloned().collect(), self.point_read_options(snapshot)).await?;
+        let reinserted = &mut self.state()?.reinserted_keys;
         for (key, deleted_at) in deleted {
             let value = visible.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|at| visible[at].value.clone());
             reinserted.bytes += KEY_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -87,18 +88,20 @@ impl Txn {
 
     /// Returns whether this transaction has inserted a key that a concurrent transaction had deleted.
     pub fn has_reinserted(&self) -> bool {
-        !self.inner.state.lock().reinserted.keys.is_empty()
+        !self.inner.state.lock().reinserted_keys.keys.is_empty()
     }
 
     /// Returns the keys in `range` that this transaction has inserted after a concurrent transaction deleted them, in
     /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
-        let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
+        let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted_keys.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
             let own_value = match self.own(&key) {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp
                 // of the delete, when the key had no committed value.
-                None if self.has_spilled() => self.read_client().read_at(key.clone(), self.at(deleted_at)).await?,
+                None if self.has_spilled() => {
+                    self.read_client().read_at(key.clone(), self.point_read_options(deleted_at)).await?
+                }
                 own_value => own_value.flatten(),
             };
             found.push(ReinsertedKey { key, deleted, own: own_value });

@@ -7,7 +7,7 @@ use crate::Error;
 use super::{Client, backoff::Backoff, route::Deadline};
 
 /// The backoff and the deadline for retrying a whole transaction, for example after a conflict.
-pub(crate) struct Retry {
+pub(crate) struct TxnRetryState {
     client: Client,
     backoff: Backoff,
     deadline: Deadline,
@@ -15,12 +15,12 @@ pub(crate) struct Retry {
 
 impl Client {
     /// Returns the retry state for a transaction that begins now.
-    pub(crate) fn retry(&self) -> Retry {
-        Retry { client: self.clone(), backoff: Backoff::LOCK, deadline: self.deadline() }
+    pub(crate) fn retry(&self) -> TxnRetryState {
+        TxnRetryState { client: self.clone(), backoff: Backoff::LOCK, deadline: self.deadline() }
     }
 }
 
-impl Retry {
+impl TxnRetryState {
     /// Pauses before the transaction's next attempt. Returns `error` if no time is left for one.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
         let paused = self.client.pause(&mut self.backoff, Duration::ZERO, self.deadline, "").await;

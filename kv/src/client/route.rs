@@ -22,7 +22,7 @@ const LEAST_REMAINING: Duration = Duration::from_millis(1);
 /// The result of one attempt to send a request.
 // The large `Reply` is not boxed: on the hot path, moving it twice is cheaper than an allocation.
 #[allow(clippy::large_enum_variant)]
-pub(crate) enum Attempt {
+pub(crate) enum AttemptOutcome {
     /// The region answered (the body may still be a key error).
     Answer(Reply),
     /// The request was certainly not executed. Route it again, after the pause if there is one.
@@ -47,7 +47,7 @@ impl Client {
         deadline.0.since(self.inner.clock.now())
     }
 
-    pub(crate) fn is_late(&self, deadline: Deadline) -> bool {
+    pub(crate) fn is_past_deadline(&self, deadline: Deadline) -> bool {
         self.remaining(deadline) < LEAST_REMAINING
     }
 
@@ -60,7 +60,7 @@ impl Client {
         deadline: Deadline,
         reason: &str,
     ) -> Result<(), Error> {
-        let pause = backoff.next(&self.inner.jitter).max(least);
+        let pause = backoff.next_pause(&self.inner.jitter).max(least);
         if self.remaining(deadline) <= pause {
             return Err(Error::Unavailable(format!(
                 "gave up after {:?}: {reason}",
@@ -139,8 +139,14 @@ impl Client {
     }
 
     /// Sends a request once, with the timeout `patience`, and updates the region map from the result.
-    pub(crate) async fn attempt(&self, route: &Route, body: Body, patience: Duration, deadline: Deadline) -> Attempt {
-        self.attempt_from(route, ReadSource::Leader, body, patience, deadline).await
+    pub(crate) async fn send_once(
+        &self,
+        route: &Route,
+        body: Body,
+        patience: Duration,
+        deadline: Deadline,
+    ) -> AttemptOutcome {
+        self.send_once_to(route, ReadSource::Leader, body, patience, deadline).await
     }
 
     pub(super) fn request(&self, route: &Route, body: Body, patience: Duration, from: ReadSource) -> KvRequest {
@@ -150,7 +156,7 @@ impl Client {
             region_id: route.region.id.0,
             epoch: Some(route.region.epoch.into()),
             any_replica: from == ReadSource::Nearest,
-            resolves: from == ReadSource::Repeated && self.own_follower(route).is_some(),
+            resolves: from == ReadSource::Repeated && self.local_follower(route).is_some(),
             ..RequestHeader::default()
         };
         KvRequest { header: Some(header), body: Some(body) }
@@ -158,17 +164,20 @@ impl Client {
 
     /// Sends a request once, and updates the region map from the result. If `from` is `Nearest`, a follower may answer
     /// it.
-    pub(crate) async fn attempt_from(
+    pub(crate) async fn send_once_to(
         &self,
         route: &Route,
         from: ReadSource,
         body: Body,
         patience: Duration,
         deadline: Deadline,
-    ) -> Attempt {
+    ) -> AttemptOutcome {
         let remaining = self.remaining(deadline).min(patience);
         if remaining < LEAST_REMAINING {
-            return Attempt::Failed(Error::Unavailable(format!("no time left to ask region {}", route.region.id)));
+            return AttemptOutcome::Failed(Error::Unavailable(format!(
+                "no time left to ask region {}",
+                route.region.id
+            )));
         }
         let request = self.request(route, body, remaining, from);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
@@ -176,45 +185,45 @@ impl Client {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {
                     if let Some(newest_reads) = reply.response.newest_reads.take() {
-                        self.learn_reads(route.store, newest_reads);
+                        self.record_read_count(route.store, newest_reads);
                     }
                     if !route.known_leader && !reply.response.of_the_past {
                         self.inner.regions.write().on_answer(route);
                     }
-                    Attempt::Answer(reply)
+                    AttemptOutcome::Answer(reply)
                 }
-                Some(error) => self.learn_from(route, error),
+                Some(error) => self.on_region_error(route, error),
             },
             Err(RpcError::Unreachable(store, reason)) => {
                 self.inner.regions.write().on_silence(route);
                 let reason = format!("{}: store {store} is unreachable: {reason}", route.region.id);
-                Attempt::Again { pause: Some(Duration::ZERO), why: reason }
+                AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason }
             }
             Err(RpcError::Lost(store, reason)) => {
                 self.inner.regions.write().on_silence(route);
-                Attempt::Lost(format!("{}: no answer from store {store}: {reason}", route.region.id))
+                AttemptOutcome::Lost(format!("{}: no answer from store {store}: {reason}", route.region.id))
             }
         }
     }
 
-    fn learn_reads(&self, store: StoreId, newest_reads: NewestReads) {
+    fn record_read_count(&self, store: StoreId, newest_reads: NewestReads) {
         let mut known_reads = self.inner.newest_reads.lock();
         if known_reads.get(&store) != Some(&newest_reads) {
             Arc::make_mut(&mut known_reads).insert(store, newest_reads);
         }
     }
 
-    fn learn_from(&self, route: &Route, error: proto::wire::RegionError) -> Attempt {
+    fn on_region_error(&self, route: &Route, error: proto::wire::RegionError) -> AttemptOutcome {
         let verdict = self.inner.regions.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);
         match verdict {
-            RetryDecision::Retry => Attempt::Again { pause: None, why: reason },
-            RetryDecision::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why: reason },
-            RetryDecision::Unknown => Attempt::Lost(reason),
-            RetryDecision::DiskFull => Attempt::Failed(Error::DiskFull(reason)),
+            RetryDecision::Retry => AttemptOutcome::Again { pause: None, why: reason },
+            RetryDecision::Pause(ms) => AttemptOutcome::Again { pause: Some(Duration::from_millis(ms)), why: reason },
+            RetryDecision::Unknown => AttemptOutcome::Lost(reason),
+            RetryDecision::DiskFull => AttemptOutcome::Failed(Error::DiskFull(reason)),
             // Only this attempt has timed out. The operation's own deadline is checked before the next attempt.
-            RetryDecision::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why: reason },
-            RetryDecision::Fatal => Attempt::Failed(Error::Unavailable(reason)),
+            RetryDecision::Deadline => AttemptOutcome::Again { pause: Some(Duration::ZERO), why: reason },
+            RetryDecision::Fatal => AttemptOutcome::Failed(Error::Unavailable(reason)),
         }
     }
 
@@ -229,7 +238,7 @@ impl Client {
         let mut backoff = Backoff::ROUTING;
         loop {
             let route = self.locate(key, deadline).await?;
-            let attempt = self.attempt(&route, body(), backoff.patience(), deadline).await;
+            let attempt = self.send_once(&route, body(), backoff.attempt_timeout(), deadline).await;
             match self.finish_attempt(attempt, &mut backoff, deadline).await? {
                 Some(reply) => return Ok((route, reply)),
                 None => continue,
@@ -259,11 +268,12 @@ impl Client {
                 return Ok((KeyRange::new(range.start.clone(), range.start.clone()), Reply::default()));
             };
             if std::mem::take(&mut near)
-                && let Some(reply) = self.ask_own(&route, body(part.clone()), deadline).await
+                && let Some(reply) = self.read_local_follower(&route, body(part.clone()), deadline).await
             {
                 return Ok((part, reply));
             }
-            let attempt = self.attempt_from(&route, from, body(part.clone()), backoff.patience(), deadline).await;
+            let attempt =
+                self.send_once_to(&route, from, body(part.clone()), backoff.attempt_timeout(), deadline).await;
             if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }
@@ -274,32 +284,36 @@ impl Client {
     /// Returns `None`, after any backoff pause, if the caller should retry. Fails if a retry cannot help.
     pub(crate) async fn finish_attempt(
         &self,
-        attempt: Attempt,
+        attempt: AttemptOutcome,
         backoff: &mut Backoff,
         deadline: Deadline,
     ) -> Result<Option<Reply>, Error> {
         match attempt {
-            Attempt::Answer(reply) => Ok(Some(reply)),
-            Attempt::Again { pause: None, .. } => Ok(None),
-            Attempt::Again { pause: Some(least), why } => {
+            AttemptOutcome::Answer(reply) => Ok(Some(reply)),
+            AttemptOutcome::Again { pause: None, .. } => Ok(None),
+            AttemptOutcome::Again { pause: Some(least), why } => {
                 self.pause(backoff, least, deadline, &why).await?;
                 Ok(None)
             }
-            Attempt::Lost(reason) => {
-                backoff.lost();
+            AttemptOutcome::Lost(reason) => {
+                backoff.record_no_response();
                 self.pause(backoff, Duration::ZERO, deadline, &reason).await?;
                 Ok(None)
             }
-            Attempt::Failed(error) => Err(error),
+            AttemptOutcome::Failed(error) => Err(error),
         }
     }
 
     /// Returns the deadline for the next attempt of a large write. The first three times that an attempt gets no
     /// response, the deadline starts anew. So a few slow attempts under load do not fail a transaction that has run for
     /// minutes.
-    pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
+    pub(crate) fn renew_deadline(&self, deadline: Deadline, attempt: &AttemptOutcome, backoff: &Backoff) -> Deadline {
         const RENEWALS: u32 = 3;
-        if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }
+        if matches!(attempt, AttemptOutcome::Lost(_)) && backoff.unanswered_attempts() < RENEWALS {
+            self.deadline()
+        } else {
+            deadline
+        }
     }
 
     /// Groups sorted items by region. `key` returns an item's key.

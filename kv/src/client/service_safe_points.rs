@@ -23,7 +23,10 @@ impl Client {
     /// Fails with [`Error::SnapshotTooOld`] if some of that may already be deleted.
     pub async fn set_service_safe_point(&self, service: &str, ts: Timestamp, ttl: Duration) -> Result<(), Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        match self.change_services(Change::Set(Claim { service: service.to_owned(), ts: ts.0, ttl_ms })).await? {
+        match self
+            .update_service_safe_point(Change::Set(Claim { service: service.to_owned(), ts: ts.0, ttl_ms }))
+            .await?
+        {
             Some(safe_point) => Err(Error::SnapshotTooOld { ts, safe_point }),
             None => Ok(()),
         }
@@ -31,7 +34,7 @@ impl Client {
 
     /// Removes the safe point of `service`, if it has one.
     pub async fn remove_service_safe_point(&self, service: &str) -> Result<(), Error> {
-        self.change_services(Change::Remove(service.to_owned())).await.map(drop)
+        self.update_service_safe_point(Change::Remove(service.to_owned())).await.map(drop)
     }
 
     /// Returns the service safe points that have not expired.
@@ -55,11 +58,11 @@ impl Client {
         if !self.inner.pd.cluster_version().await?.allows(Feature::LogicalReplication) {
             return Ok(true);
         }
-        Ok(self.change_services(Change::DeleteDroppedUntil(until.0)).await?.is_none())
+        Ok(self.update_service_safe_point(Change::DeleteDroppedUntil(until.0)).await?.is_none())
     }
 
     /// Asks PD for a change, and returns the timestamp that prevents it, if any.
-    async fn change_services(&self, change: Change) -> Result<Option<Timestamp>, Error> {
+    async fn update_service_safe_point(&self, change: Change) -> Result<Option<Timestamp>, Error> {
         let answer = self.inner.pd.service_safe_points(ServiceSafePointsRequest { change: Some(change) }).await?;
         Ok(answer.obstacle.map(Timestamp))
     }

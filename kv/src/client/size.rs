@@ -7,7 +7,7 @@ use proto::{
 
 use super::{
     Client,
-    read::{follower_read::ReadSource, unexpected, wrong_answer},
+    read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
 };
 use crate::Error;
 
@@ -37,6 +37,6 @@ impl Client {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;
         let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
-        size.error.map_or(Ok((part, size.bytes)), |error| Err(unexpected(error.into())))
+        size.error.map_or(Ok((part, size.bytes)), |error| Err(unexpected_key_error(error.into())))
     }
 }

@@ -20,7 +20,8 @@ impl Txn {
     /// later ones. If `self` is already limited to a statement's view, the clone inherits that view.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
-        let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
+        let statement =
+            self.statement_mark().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.mark_statement());
         Txn { statement: Some(statement), reads_newest: false, ..self.clone() }
     }
 
@@ -37,8 +38,8 @@ impl Txn {
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
         match state.newest_write(key) {
-            Some((generation, _)) => Some(self.change_in(generation)),
-            None => state.spilled.is_none().then_some(OwnChange::None),
+            Some((generation, _)) => Some(self.classify_own_change(generation)),
+            None => state.spill_state.is_none().then_some(OwnChange::None),
         }
     }
 
@@ -46,12 +47,12 @@ impl Txn {
     /// another key or replaced it with another row. Writes that were already sent to the stores are not seen.
     pub fn has_displaced(&self, key: &[u8]) -> bool {
         let removal = self.inner.state.lock().buffer.removal(key);
-        removal.is_some_and(|generation| self.change_in(generation) != OwnChange::None)
+        removal.is_some_and(|generation| self.classify_own_change(generation) != OwnChange::None)
     }
 
     /// Returns whether a write was made before the current statement (`OwnChange::None`), by it, or by a later
     /// statement. `generation` is the write's sequence number.
-    pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
+    pub(crate) fn classify_own_change(&self, generation: u64) -> OwnChange {
         match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
             Some(statement) if statement.has_written_in(generation) => OwnChange::ThisStatement,
@@ -60,12 +61,12 @@ impl Txn {
     }
 
     /// Returns the start of the current statement if reads must ignore the writes made since, or else `None`.
-    pub(crate) fn view(&self) -> Option<&UndoMark> {
+    pub(crate) fn statement_mark(&self) -> Option<&UndoMark> {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }
 
     /// Returns the generation (sequence number) up to which this handle sees the transaction's own writes.
     pub(crate) fn generation(&self) -> u64 {
-        self.view().map_or(NEWEST, UndoMark::generation)
+        self.statement_mark().map_or(NEWEST, UndoMark::generation)
     }
 }

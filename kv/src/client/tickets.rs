@@ -8,7 +8,7 @@ use proto::{
 
 use super::{
     Client,
-    read::{unexpected, wrong_answer},
+    read::{unexpected_key_error, wrong_answer},
 };
 use crate::Error;
 
@@ -48,7 +48,7 @@ impl Client {
         let (_, reply) = self.call(&request.key, self.deadline(), || Body::Tickets(request.clone())).await?;
         match reply.response.body {
             Some(kv_response::Body::Tickets(TicketsResponse { error: Some(error), .. })) => {
-                Err(unexpected(error.into()))
+                Err(unexpected_key_error(error.into()))
             }
             Some(kv_response::Body::Tickets(response)) => Ok(response),
             _ => Err(wrong_answer("ticket")),

@@ -20,23 +20,23 @@ use proto::{
 use raftstore::Instant;
 
 use super::{
-    Client, KnownReads, RoundTrips,
+    Client, RoundTrips, StoreReadCounts,
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST},
     commit::{
-        self, CommitJob, Reads,
+        self, CommitJob, SerializableReads,
         speculation::SpeculativeRead,
         spill::{SpillReadView, SpillState},
     },
     locks::{
-        held_locks::{Downgrade, HeldRows, LockToVerify},
+        held_locks::{Downgrade, HeldRowLocks, LockToVerify},
         row_locks::LockRelease,
     },
     read::{
         PointReadOptions,
         follower_read::ReadSource,
         scan::{Scan, ScanOptions},
-        snapshot::Snapshot,
+        snapshot::LazyReadTs,
         substitute::SubstituteSnapshot,
     },
     reinsert::Reinsertions,
@@ -133,7 +133,7 @@ pub struct LockPlace(usize);
 #[derive(Clone)]
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
-    pub(crate) snapshot: Snapshot,
+    pub(crate) snapshot: LazyReadTs,
     /// The start of the statement that this clone of the transaction was made for, if any. The statement does not see
     /// later writes, unless `reads_newest` is set.
     pub(crate) statement: Option<UndoMark>,
@@ -157,18 +157,18 @@ pub(crate) struct Inner {
     writer_id: AtomicU64,
     /// The number of results of [`Txn::new_writer_id`] so far.
     writer_count: AtomicU64,
-    known: Arc<KnownReads>,
-    pub(crate) begun: Instant,
+    store_read_counts: Arc<StoreReadCounts>,
+    pub(crate) started_at: Instant,
     read_only: bool,
-    pub(super) from: ReadSource,
+    pub(super) read_source: ReadSource,
     /// Whether the transaction may have read at a later snapshot than its first.
-    pub(super) renewed: AtomicBool,
+    pub(super) has_renewed_snapshot: AtomicBool,
     pub(crate) state: Mutex<State>,
     /// Ensures that only one batch of writes is spilled to the stores at a time.
-    pub(crate) spilling: tokio::sync::Mutex<()>,
+    pub(crate) spill_mutex: tokio::sync::Mutex<()>,
     /// The other transaction of the same session, which runs a helper transaction for its advisory locks. Deadlock
     /// detection needs it, because neither transaction can release its locks while the other waits.
-    twin: OnceLock<PairedTxnId>,
+    paired_txn: OnceLock<PairedTxnId>,
     /// See [`Txn::attach`].
     pub(super) attachment: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
     /// Protects the versions that the transaction may still read from garbage collection.
@@ -178,38 +178,38 @@ pub(crate) struct Inner {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) buffer: Buffer,
-    pub(crate) locks: HeldRows,
+    pub(crate) locks: HeldRowLocks,
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
-    pub(crate) guarded: BTreeSet<Bytes>,
+    pub(crate) guarded_keys: BTreeSet<Bytes>,
     /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
     /// before its commit. Otherwise only the rows in `guarded` are verified.
     pub(crate) guard_spills: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
-    pub(crate) spilled: Option<SpillState>,
+    pub(crate) spill_state: Option<SpillState>,
     /// Whether the transaction has bulk-loaded keys below its own snapshot; see [`Txn::load_at`].
     pub(crate) has_loaded: bool,
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
-    pub(crate) reinserted: Reinsertions,
-    pub(crate) speculative: Option<SpeculativeRead>,
+    pub(crate) reinserted_keys: Reinsertions,
+    pub(crate) speculative_read: Option<SpeculativeRead>,
     /// The background release of the row locks, started when the transaction ended.
     release: Option<LockRelease>,
-    pub(crate) ended: bool,
+    pub(crate) has_ended: bool,
 }
 
 impl State {
     /// Looks `key` up in the transaction's in-memory writes. Ignores writes with a sequence number above `generation`.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
-        match (self.buffer.own(key, generation), &self.spilled) {
-            (BufferLookup::Unknown, Some(spilled)) => spilled.own(key, generation),
+    pub(crate) fn lookup_own_write(&self, key: &[u8], generation: u64) -> BufferLookup {
+        match (self.buffer.lookup(key, generation), &self.spill_state) {
+            (BufferLookup::Unknown, Some(spilled)) => spilled.lookup_in_flight(key, generation),
             (own_write, _) => own_write,
         }
     }
 
     /// Returns the in-memory writes to `range` in key order. Ignores those with a sequence number above `generation`.
-    pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
+    pub(crate) fn own_writes_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
         let here = self.buffer.range(range, generation);
-        match self.spilled.as_ref().and_then(SpillState::batch_in_flight) {
+        match self.spill_state.as_ref().and_then(SpillState::batch_in_flight) {
             None => here.collect(),
             Some(leaving) => {
                 let mut all: BTreeMap<Bytes, BufferLookup> = leaving.range(range, generation).collect();
@@ -221,18 +221,18 @@ impl State {
 
     /// Returns the generation (sequence number) and value of the key's last write, if that write is still in memory.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
-        self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.batch_in_flight()?.newest_write(key))
+        self.buffer.newest_write(key).or_else(|| self.spill_state.as_ref()?.batch_in_flight()?.newest_write(key))
     }
 
     /// Returns whether `range` has in-memory writes. Ignores those with a sequence number above `generation`.
-    fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
+    fn has_own_writes_in(&self, range: &KeyRange, generation: u64) -> bool {
         let mut buffers =
-            std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::batch_in_flight));
+            std::iter::once(&self.buffer).chain(self.spill_state.as_ref().and_then(SpillState::batch_in_flight));
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
     /// Adds rows to a serializable transaction's read set before their locks are released and stop protecting them.
-    fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
+    fn record_released_reads<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
         if let Some(reads) = &self.reads {
             reads.add_locked(released);
         }
@@ -243,10 +243,9 @@ impl Inner {
     /// Returns how long the transaction's row locks live without a heartbeat.
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
-        self.client
-            .inner
-            .config
-            .lock_ttl_for(state.locks.count() + state.spilled.as_ref().map_or(0, SpillState::writes))
+        self.client.inner.config.lock_ttl_for(
+            state.locks.request_count() + state.spill_state.as_ref().map_or(0, SpillState::spilled_key_count),
+        )
     }
 
     /// Returns the stores that hold the transaction's row locks.
@@ -255,24 +254,29 @@ impl Inner {
     }
 
     /// Adds a scan of `range` at `read_ts` to a serializable transaction's read set; see [`TrackedReads::add`].
-    pub(crate) fn has_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
+    pub(crate) fn record_range_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
         self.state.lock().reads.as_mut().map_or(Ok(()), |reads| reads.add(range, Some(read_ts)))
     }
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `known_reads` must be the result of a `Client::known_reads` call made before
+    /// Creates a read-write transaction. `store_read_counts` must be the result of a `Client::store_read_counts` call made before
     /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<KnownReads>) -> Self {
+    pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<StoreReadCounts>) -> Self {
         Self::with_start_ts(client, start_ts, Some(known_reads), ReadSource::Leader)
     }
 
     /// Creates a read-only transaction at a past timestamp.
-    pub(crate) fn reading(client: Client, start_ts: Timestamp, from: ReadSource) -> Self {
+    pub(crate) fn read_only_at(client: Client, start_ts: Timestamp, from: ReadSource) -> Self {
         Self::with_start_ts(client, start_ts, None, from)
     }
 
-    fn with_start_ts(client: Client, start_ts: Timestamp, writes: Option<Arc<KnownReads>>, from: ReadSource) -> Self {
+    fn with_start_ts(
+        client: Client,
+        start_ts: Timestamp,
+        writes: Option<Arc<StoreReadCounts>>,
+        from: ReadSource,
+    ) -> Self {
         let begun = client.inner.clock.now();
         let (renewed, state) = (AtomicBool::new(false), Mutex::default());
         let in_use = client.inner.in_use.begin(start_ts);
@@ -284,20 +288,20 @@ impl Txn {
             first_snapshot: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             writer_count: AtomicU64::new(0),
-            known: known_writes,
-            begun,
+            store_read_counts: known_writes,
+            started_at: begun,
             read_only,
-            from,
-            renewed,
+            read_source: from,
+            has_renewed_snapshot: renewed,
             state,
-            spilling,
-            twin,
+            spill_mutex: spilling,
+            paired_txn: twin,
             attachment: OnceLock::new(),
             _in_use: in_use,
         });
         Txn {
             inner,
-            snapshot: Snapshot::at(start_ts),
+            snapshot: LazyReadTs::at(start_ts),
             statement: None,
             reads_newest: true,
             trips: None,
@@ -312,7 +316,7 @@ impl Txn {
             inner.first_snapshot = ts.0.into();
             inner._in_use = inner.client.inner.in_use.begin(ts);
         }
-        Txn { snapshot: Snapshot::at(ts), ..self }
+        Txn { snapshot: LazyReadTs::at(ts), ..self }
     }
 
     /// Returns the timestamp of the transaction's first snapshot, normally [`Txn::start_ts`]. It differs if the
@@ -324,9 +328,9 @@ impl Txn {
     /// Takes the transaction's first snapshot now, instead of at `start_ts`, and returns a clone that reads at it. The
     /// transaction must not have read anything yet. Afterwards, do not read through older clones.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
-        self.inner.renewed.store(true, Ordering::Relaxed);
+        self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
         loop {
-            let late = Txn { snapshot: Snapshot::fresh(), ..self.clone() };
+            let late = Txn { snapshot: LazyReadTs::deferred(), ..self.clone() };
             let ts = late.read_ts().await?;
             self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
             if self.inner.state.lock().reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
@@ -358,12 +362,12 @@ impl Txn {
     /// Links this transaction to `twin`, another transaction of the same session. Deadlock detection then knows that
     /// `twin` cannot release its locks while this transaction waits. Only the first call has an effect.
     pub fn pair_with(&self, twin: &PairedTxnId) {
-        let _ = self.inner.twin.set(twin.clone());
+        let _ = self.inner.paired_txn.set(twin.clone());
     }
 
     /// Returns the start timestamp of the same session's other transaction (see `pair_with`), or zero if there is none.
     pub(crate) fn paired_start_ts(&self) -> Timestamp {
-        self.inner.twin.get().map(PairedTxnId::get).unwrap_or_default()
+        self.inner.paired_txn.get().map(PairedTxnId::get).unwrap_or_default()
     }
 
     /// Returns the transaction's client.
@@ -377,8 +381,8 @@ impl Txn {
     /// A serializable transaction uses this for constraint checks. Such reads are not validated at commit, so row locks
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
-        self.inner.renewed.store(true, Ordering::Relaxed);
-        Txn { snapshot: Snapshot::fresh(), is_repeating: false, ..self.clone() }
+        self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
+        Txn { snapshot: LazyReadTs::deferred(), is_repeating: false, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
@@ -396,31 +400,31 @@ impl Txn {
 
     /// The timestamp of this handle's snapshot.
     pub async fn read_ts(&self) -> Result<Timestamp, Error> {
-        self.snapshot.get(&self.inner.client).await
+        self.snapshot.get_or_fetch(&self.inner.client).await
     }
 
     /// The timestamp of this handle's snapshot, if it has been taken.
     pub fn read_ts_taken(&self) -> Option<Timestamp> {
-        self.snapshot.taken()
+        self.snapshot.known_ts()
     }
 
     /// Locks and returns the transaction's state. Fails with [`Error::Aborted`] if the transaction has ended.
     pub(crate) fn state(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.inner.state.lock();
-        if state.ended { Err(Error::Aborted) } else { Ok(state) }
+        if state.has_ended { Err(Error::Aborted) } else { Ok(state) }
     }
 
     /// Registers the transaction for row lock keep-alives, before its first lock.
     pub(crate) fn keep_alive(&self) {
         if self.inner.state.lock().locks.is_empty() {
-            self.inner.client.keep_rows(self.inner.start_ts, Arc::downgrade(&self.inner));
+            self.inner.client.start_lock_heartbeat(self.inner.start_ts, Arc::downgrade(&self.inner));
         }
     }
 
     /// Looks `key` up in the transaction's in-memory writes. Returns `Some(None)` for a delete, and `None` if there is
     /// no write. Unlike `get`, it does not see the writes that a large transaction has already moved to the stores.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match self.inner.state.lock().own(key, self.generation()) {
+        match self.inner.state.lock().lookup_own_write(key, self.generation()) {
             BufferLookup::Value(value) => Some(Some(value)),
             BufferLookup::Gone => Some(None),
             BufferLookup::Unknown => None,
@@ -431,7 +435,7 @@ impl Txn {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own_writes = {
             let mut state = self.inner.state.lock();
-            let own_write = state.own(key, self.generation());
+            let own_write = state.lookup_own_write(key, self.generation());
             if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.reads) {
                 reads.add_key(key, self.read_ts_taken())?;
             }
@@ -442,7 +446,7 @@ impl Txn {
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
                 let read_ts = self.read_ts().await?;
-                self.read_client().read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
+                self.read_client().read_at(Bytes::copy_from_slice(key), self.point_read_options(read_ts)).await
             }
         }
     }
@@ -457,15 +461,15 @@ impl Txn {
         }
     }
 
-    pub(super) fn at(&self, ts: Timestamp) -> PointReadOptions {
-        PointReadOptions { ts, from: self.read_source(), own: self.own_writes() }
+    pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions {
+        PointReadOptions { ts, source: self.read_source(), own: self.own_writes() }
     }
 
     /// The values of several keys, in the order asked; regions are asked in parallel.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let own_writes: Vec<BufferLookup> = {
             let state = self.inner.state.lock();
-            keys.iter().map(|key| state.own(key, self.generation())).collect()
+            keys.iter().map(|key| state.lookup_own_write(key, self.generation())).collect()
         };
         let mut requested_keys: Vec<Bytes> = keys
             .iter()
@@ -480,7 +484,9 @@ impl Txn {
         }
         let found = match requested_keys.is_empty() {
             true => Vec::new(),
-            false => self.read_client().read_many(requested_keys, self.at(self.read_ts().await?)).await?,
+            false => {
+                self.read_client().read_many(requested_keys, self.point_read_options(self.read_ts().await?)).await?
+            }
         };
         if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
             return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());
@@ -499,13 +505,13 @@ impl Txn {
     pub fn scan(&self, options: ScanOptions) -> Scan {
         let (own_writes, recorded, mark) = {
             let state = self.inner.state.lock();
-            let own_writes = state.own_in(&options.range, self.generation());
-            let mark = self.view().cloned().unwrap_or_else(|| state.buffer.mark());
+            let own_writes = state.own_writes_in(&options.range, self.generation());
+            let mark = self.statement_mark().cloned().unwrap_or_else(|| state.buffer.mark());
             (own_writes, state.reads.is_some(), mark)
         };
         let reader = recorded.then(|| self.inner.clone());
         let spills = SpillReadView::new(self.inner.clone(), mark);
-        let snapshot = (self.snapshot.clone(), self.inner.from);
+        let snapshot = (self.snapshot.clone(), self.inner.read_source);
         Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills)
     }
 
@@ -521,19 +527,20 @@ impl Txn {
     /// Returns whether the transaction has writes to `range` in memory. A pushed-down scan would miss them, so the
     /// caller must use a plain scan. Spilled writes do not count, because the stores see them.
     pub fn has_writes_in(&self, range: &KeyRange) -> bool {
-        self.inner.state.lock().has_own_in(range, self.generation())
+        self.inner.state.lock().has_own_writes_in(range, self.generation())
     }
 
     /// Returns whether the transaction may have written a key in `range`. It can be a false positive if the transaction
     /// has spilled writes to the stores.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
-        state.has_own_in(range, NEWEST) || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
+        state.has_own_writes_in(range, NEWEST)
+            || state.spill_state.as_ref().is_some_and(|spilled| spilled.may_overlap(range))
     }
 
     /// Sets a key's value. The write is buffered until the commit.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| buffer.put(key.into(), value.into()))
+        self.write_to_buffer(|buffer| buffer.put(key.into(), value.into()))
     }
 
     /// Sets a key that must not exist yet. Fails with [`Error::AlreadyExists`] if this transaction has already set it.
@@ -543,50 +550,50 @@ impl Txn {
         {
             let state = self.inner.state.lock();
             // The buffer's own duplicate check does not see the writes that are being spilled to the stores.
-            if state.spilled.is_some() && matches!(state.own(&key, NEWEST), BufferLookup::Value(_)) {
+            if state.spill_state.is_some() && matches!(state.lookup_own_write(&key, NEWEST), BufferLookup::Value(_)) {
                 return Err(Error::AlreadyExists { key });
             }
         }
-        self.write(|buffer| buffer.insert(key, value.into()))
+        self.write_to_buffer(|buffer| buffer.insert(key, value.into()))
     }
 
     /// Deletes a key. It is no error if the key does not exist.
     pub fn delete(&self, key: impl Into<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| buffer.delete(key.into()))
+        self.write_to_buffer(|buffer| buffer.delete(key.into()))
     }
 
     /// Sets a key that is only ever written together with another key, as an index entry is with its row. The other
     /// key's lock and conflict check protect both. So this key needs no lock, and other transactions' earlier writes of
     /// it cause no conflict.
     pub fn put_covered(&self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.write(|buffer| buffer.set_covered(key, Some(value)))
+        self.write_to_buffer(|buffer| buffer.set_covered(key, Some(value)))
     }
 
     /// Deletes a key without a lock or conflict check of its own, such as an index entry; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
-        self.write(|buffer| buffer.set_covered(key, None))
+        self.write_to_buffer(|buffer| buffer.set_covered(key, None))
     }
 
     /// Deletes `key` because its row is moving; the caller writes the row under `new_key` next. Transactions that wait
     /// for the row can then follow it ([`Txn::follow_row`]). If `new_key` is `None`, they learn only that it has moved.
     pub fn delete_moved(&self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| buffer.delete_moved(key, new_key))
+        self.write_to_buffer(|buffer| buffer.delete_moved(key, new_key))
     }
 
     /// Makes this transaction conflict with writers of the key, without changing it.
     pub fn lock(&self, key: impl Into<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| buffer.lock(key.into()))
+        self.write_to_buffer(|buffer| buffer.lock(key.into()))
     }
 
-    pub(super) fn write(&self, change: impl FnOnce(&mut Buffer) -> Result<(), Error>) -> Result<(), Error> {
+    pub(super) fn write_to_buffer(&self, change: impl FnOnce(&mut Buffer) -> Result<(), Error>) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         if self.inner.read_only {
             return Err(Error::BadTimestamp("a transaction at a timestamp of the past is read-only".into()));
         }
-        if state.ended {
+        if state.has_ended {
             return Err(Error::Aborted);
         }
-        state.buffer.attribute(self.statement.as_ref());
+        state.buffer.record_writer(self.statement.as_ref());
         change(&mut state.buffer)
     }
 
@@ -601,32 +608,32 @@ impl Txn {
         let state = &mut *state;
         // Skip rows that a large transaction has already sent to the stores. Their row locks were verified at that time
         // (`Txn::guard_spills`).
-        let is_locked = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
-        state.guarded.extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
+        let is_locked = |key: &Bytes| state.spill_state.is_none() || state.locks.commit_ts_at_lock(key).is_some();
+        state.guarded_keys.extend(keys.into_iter().filter(|key| is_locked(key) && !state.buffer.is_inserted(key)));
     }
 
     /// Releases the locks on `keys`, for rows that turned out not to be needed. Locks taken before `place` stay held.
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         let released = {
             let mut state = self.inner.state.lock();
-            let released = state.locks.take_some(keys, place.0);
-            state.have_read(released.values().flatten());
+            let released = state.locks.take_keys_since(keys, place.0);
+            state.record_released_reads(released.values().flatten());
             released
         };
-        self.inner.client.release_rows(self.inner.start_ts, released);
+        self.inner.client.release_rows_in_background(self.inner.start_ts, released);
     }
 
     /// Takes the row locks on `keys` out of the transaction, so that they can outlive it. They are held until the
     /// result is dropped or their TTL expires. The commit does not verify them, so no write may rely on them.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
-        let rows = self.inner.state.lock().locks.take_some(keys, 0);
+        let rows = self.inner.state.lock().locks.take_keys_since(keys, 0);
         DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, rows }
     }
 
     /// Returns a marker that separates the row locks taken so far from later ones, for [`Txn::unlock_rows`]. Unlike a
     /// savepoint, it cannot undo writes.
     pub fn lock_place(&self) -> LockPlace {
-        LockPlace(self.inner.state.lock().locks.count())
+        LockPlace(self.inner.state.lock().locks.request_count())
     }
 
     /// Returns the number by which the caller marks the values that it writes now. It is the start timestamp, unless
@@ -649,7 +656,7 @@ impl Txn {
     /// Creates a savepoint for [`Txn::roll_back_to`].
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.inner.state.lock();
-        Savepoint { writes: state.buffer.savepoint(), locks: state.locks.count() }
+        Savepoint { writes: state.buffer.savepoint(), locks: state.locks.request_count() }
     }
 
     /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
@@ -658,10 +665,10 @@ impl Txn {
         let spilled = {
             let mut state = self.inner.state.lock();
             state.buffer.roll_back_to(&savepoint.writes);
-            state.spilled.is_some()
+            state.spill_state.is_some()
         };
         if spilled {
-            self.drop_spilled(savepoint.writes.mark.generation()).await?;
+            self.roll_back_spilled(savepoint.writes.mark.generation()).await?;
         }
         self.restore_locks(LockPlace(savepoint.locks)).await;
         Ok(())
@@ -673,7 +680,7 @@ impl Txn {
             let mut state = self.inner.state.lock();
             let released = state.locks.take_since(place.0);
             let downgrade = state.locks.downgrade_since(place.0);
-            state.have_read(released.values().chain(downgrade.rows.values()).flatten());
+            state.record_released_reads(released.values().chain(downgrade.rows.values()).flatten());
             (released, downgrade)
         };
         self.inner.client.undo_row_locks(self.inner.start_ts, released, downgrade).await;
@@ -682,7 +689,7 @@ impl Txn {
     /// Returns the number of keys written so far.
     pub fn write_count(&self) -> usize {
         let state = self.inner.state.lock();
-        state.buffer.len() + state.spilled.as_ref().map_or(0, SpillState::writes)
+        state.buffer.len() + state.spill_state.as_ref().map_or(0, SpillState::spilled_key_count)
     }
 
     /// Returns the bytes of keys and values in the write buffer. Writes already sent to the stores (spilled) do not
@@ -699,12 +706,12 @@ impl Txn {
         }
         let (mut mutations, locks, guarded, tracked, spilled, speculative) = {
             let mut state = self.inner.state.lock();
-            if std::mem::replace(&mut state.ended, true) {
+            if std::mem::replace(&mut state.has_ended, true) {
                 return Err(Error::Aborted);
             }
             let reads = state.reads.take();
-            let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded));
-            (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
+            let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded_keys));
+            (state.buffer.take(), locks, guarded, reads, state.spill_state.take(), state.speculative_read.clone())
         };
         if let Some(read) = speculative {
             // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
@@ -720,7 +727,7 @@ impl Txn {
         }
         if let Some(spilled) = spilled {
             let ending = RowLockGuard { txn: self, locks };
-            let (_, proven) = ending.sort(mutations, &guarded);
+            let (_, proven) = ending.prepare_mutations(mutations, &guarded);
             return self.commit_spilled(&spilled, proven, tracked, options).await;
         }
         if locks.is_empty() && guarded.is_empty() {
@@ -731,19 +738,20 @@ impl Txn {
         }
         // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
         let mut ending = RowLockGuard { txn: self, locks };
-        let (mutations, proven) = ending.sort(mutations, &guarded);
+        let (mutations, proven) = ending.prepare_mutations(mutations, &guarded);
         // `shares_keys` is true if all locked but unwritten rows have only KEY SHARE locks, as foreign key checks take.
-        let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
+        let shares_keys =
+            proven.iter().all(|proof| ending.locks.commit_ts_if_held_in(&proof.key, RowLockMode::Share).is_none());
         let client = &self.inner.client;
         if mutations.is_empty() {
             if let Some(tracked) = tracked {
-                tracked.add_locked(ending.locks.locked());
+                tracked.add_locked(ending.locks.locked_keys());
             }
             Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline())).await?;
             ending.release().await;
             return Ok(self.inner.start_ts);
         }
-        let reads = (tracked, ending.locks.newest());
+        let reads = (tracked, ending.locks.max_locked_commit_ts());
         let committed = self.commit_writes(mutations, proven.clone(), shares_keys, reads, options).await;
         if committed.is_ok() {
             // The stores release the row locks of written rows when they apply the writes. Only the others are left to
@@ -768,12 +776,12 @@ impl Txn {
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         Box::pin(async move {
             let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
-            let reads = Reads::new(self, tracked, &mutations, &proven);
+            let reads = SerializableReads::new(self, tracked, &mutations, &proven);
             // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
             // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
             // holders.
-            let renewed =
-                self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
+            let renewed = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
+                || mutations.iter().any(|write| write.guard.is_some());
             // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
             // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.
@@ -784,13 +792,13 @@ impl Txn {
                 return Box::pin(commit::run(CommitJob { leader_takes_floor: true, ..job })).await;
             }
             let (known_reads, floor) = match needs_pd {
-                true => (client.known_reads(), client.timestamp().await?),
-                false => (self.inner.known.clone(), start_ts),
+                true => (client.store_read_counts(), client.timestamp().await?),
+                false => (self.inner.store_read_counts.clone(), start_ts),
             };
             let fresh = (floor > start_ts && floor > newest).then_some(floor);
-            let reads = Reads { fresh, newest, ..reads };
+            let reads = SerializableReads { fresh_ts: fresh, max_locked_commit_ts: newest, ..reads };
             let floor = floor.max(newest);
-            buffer::cover_up_to(&mut mutations, floor);
+            buffer::set_covered_check_ts(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
             // With `only_above_floor`, the commit uses exactly `floor` + 1 and does not verify its row locks
@@ -800,7 +808,7 @@ impl Txn {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
             let job = self.commit_job(mutations, proven, reads, floor, options);
-            Box::pin(commit::run(CommitJob { only_above_floor, known: known_reads, ..job })).await
+            Box::pin(commit::run(CommitJob { only_above_floor, known_reads, ..job })).await
         })
     }
 
@@ -810,23 +818,24 @@ impl Txn {
         &self,
         mutations: Vec<Mutation>,
         proven: Vec<LockToVerify>,
-        reads: Reads,
+        reads: SerializableReads,
         floor: Timestamp,
         options: CommitOptions,
     ) -> CommitJob {
         let client = self.inner.client.clone();
         CommitJob {
-            ttl: client.inner.config.lock_ttl_for(mutations.len()) + client.inner.clock.now().since(self.inner.begun),
+            ttl: client.inner.config.lock_ttl_for(mutations.len())
+                + client.inner.clock.now().since(self.inner.started_at),
             client,
             start_ts: self.inner.start_ts,
-            floor,
+            commit_ts_floor: floor,
             max_commit_ts: options.max_commit_ts,
             mutations,
-            proven,
+            locks_to_verify: proven,
             only_above_floor: false,
             leader_takes_floor: false,
             reads,
-            known: self.inner.known.clone(),
+            known_reads: self.inner.store_read_counts.clone(),
             spilled: false,
         }
     }
@@ -835,11 +844,11 @@ impl Txn {
     pub fn rollback(&self) {
         let locks = {
             let mut state = self.inner.state.lock();
-            state.ended = true;
+            state.has_ended = true;
             if let Some(reads) = state.reads.take() {
-                reads.end(None);
+                reads.unregister(None);
             }
-            state.spilled = None;
+            state.spill_state = None;
             state.buffer.take();
             std::mem::take(&mut state.locks)
         };
@@ -863,14 +872,14 @@ pub struct DetachedRows {
 
 impl Drop for DetachedRows {
     fn drop(&mut self) {
-        self.client.release_rows(self.start_ts, std::mem::take(&mut self.rows));
+        self.client.release_rows_in_background(self.start_ts, std::mem::take(&mut self.rows));
     }
 }
 
 /// The row locks of an ending transaction. Dropping this releases them.
 struct RowLockGuard<'a> {
     txn: &'a Txn,
-    locks: HeldRows,
+    locks: HeldRowLocks,
 }
 
 impl RowLockGuard<'_> {
@@ -885,21 +894,26 @@ impl RowLockGuard<'_> {
     /// seen under its lock (`seen_ts`). For rows in `guarded`, the prewrite will also verify the lock (`guard`).
     ///
     /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
-    fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
+    fn prepare_mutations(
+        &self,
+        mut mutations: Vec<Mutation>,
+        guarded: &BTreeSet<Bytes>,
+    ) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
-            if let Some(seen) = self.locks.version(&mutation.key) {
+            if let Some(seen) = self.locks.commit_ts_at_lock(&mutation.key) {
                 // `seen` is zero if the row had no version when it was locked. Send 1 then, because the store reads a
                 // `seen_ts` of zero as "use `start_ts`".
                 mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
             }
             if guarded.contains(&mutation.key) {
-                let place = self.locks.proof(&mutation.key).place;
+                let place = self.locks.lock_to_verify(&mutation.key).scope;
                 mutation.guard = Some(place.map(RowLockPlace::from).unwrap_or_default());
             }
         }
         let written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();
-        let proofs = self.locks.locked().filter(|key| !written(key)).map(|key| self.locks.proof(key)).collect();
+        let proofs =
+            self.locks.locked_keys().filter(|key| !written(key)).map(|key| self.locks.lock_to_verify(key)).collect();
         (mutations, proofs)
     }
 }
@@ -907,7 +921,7 @@ impl RowLockGuard<'_> {
 impl Drop for RowLockGuard<'_> {
     fn drop(&mut self) {
         let Inner { client, start_ts, .. } = &*self.txn.inner;
-        client.stop_keeping(*start_ts);
+        client.stop_lock_heartbeat(*start_ts);
         if let Some(release) = client.start_release(*start_ts, self.locks.take_since(0), Downgrade::default()) {
             self.txn.inner.state.lock().release = Some(release);
         }

@@ -23,15 +23,15 @@ pub(crate) struct UndoMarks {
 /// A point in a transaction's sequence of writes, such as a savepoint or the start of a statement. It stays registered
 /// until the last clone is dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct UndoMark(Arc<LiveMarks>);
+pub(crate) struct UndoMark(Arc<MarkRegistration>);
 
 #[derive(Debug)]
-struct LiveMarks {
+struct MarkRegistration {
     generation: u64,
-    all: [Option<UndoMarks>; 2],
+    mark_sets: [Option<UndoMarks>; 2],
     /// For a mark at the start of a statement: which later writes that statement made itself, as opposed to statements
     /// nested in it. Bit `n` of this bitmap stands for the write sequence number `generation + n`.
-    written: Mutex<Vec<u64>>,
+    own_generations: Mutex<Vec<u64>>,
 }
 
 impl UndoMarks {
@@ -46,21 +46,21 @@ impl UndoMarks {
     }
 
     /// Returns a mark for the current point in the transaction's writes. Later writes get a higher generation number.
-    pub(crate) fn hold(&self) -> UndoMark {
-        self.hold_in(None)
+    pub(crate) fn create_mark(&self) -> UndoMark {
+        self.register_mark(None)
     }
 
     /// Creates a mark for the current point in the transaction's writes, and adds it to both this set and `main`.
     /// `main` is the set of all marks, which owns the write counter.
-    pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
-        main.hold_in(Some(self.clone()))
+    pub(crate) fn create_mark_with(&self, main: &UndoMarks) -> UndoMark {
+        main.register_mark(Some(self.clone()))
     }
 
-    fn hold_in(&self, other: Option<UndoMarks>) -> UndoMark {
+    fn register_mark(&self, other: Option<UndoMarks>) -> UndoMark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
         let all = [Some(self.clone()), other];
         all.iter().flatten().for_each(|marks| *marks.generations.lock().entry(generation).or_default() += 1);
-        UndoMark(Arc::new(LiveMarks { generation, all, written: Mutex::default() }))
+        UndoMark(Arc::new(MarkRegistration { generation, mark_sets: all, own_generations: Mutex::default() }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
@@ -82,7 +82,7 @@ impl UndoMark {
 
     /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
     pub(crate) fn note_write(&self, generation: u64) {
-        let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
+        let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.own_generations.lock());
         if written.len() <= bit / 64 {
             written.resize(bit / 64 + 1, 0);
         }
@@ -93,13 +93,13 @@ impl UndoMark {
     /// mark.
     pub(crate) fn has_written_in(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
-        self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
+        self.0.own_generations.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 }
 
-impl Drop for LiveMarks {
+impl Drop for MarkRegistration {
     fn drop(&mut self) {
-        for marks in self.all.iter().flatten() {
+        for marks in self.mark_sets.iter().flatten() {
             let mut generations = marks.generations.lock();
             if let Some(count) = generations.get_mut(&self.generation) {
                 *count -= 1;

@@ -60,36 +60,36 @@ impl FeedIndex {
     }
 
     /// Logs the versions of a batch. Call it before the batch becomes visible.
-    pub(crate) fn writing(&mut self, ops: &[WriteOp]) {
-        self.versions.writing(ops);
+    pub(crate) fn before_write(&mut self, ops: &[WriteOp]) {
+        self.versions.before_write(ops);
     }
 
     /// Follows the locks of a batch. Call it after the batch has become visible.
-    pub(crate) fn written(&mut self, ops: &[WriteOp]) {
+    pub(crate) fn after_write(&mut self, ops: &[WriteOp]) {
         if self.last_request.is_some() {
-            self.locks.written(ops);
+            self.locks.after_write(ops);
         }
     }
 
     /// Forgets what it knew about `range`, whose contents a Raft snapshot has replaced.
-    pub(crate) fn restored(&mut self, range: &KeyRange) {
+    pub(crate) fn on_snapshot_applied(&mut self, range: &KeyRange) {
         self.versions.zones.reset(range);
         self.locks.reset(range);
     }
 
-    /// Returns a token for [`FeedIndex::bound`] if the engine has versions whose age is unknown.
-    pub(crate) fn unknown_bounds(&self) -> Option<u64> {
-        self.versions.zones.unknown_bounds()
+    /// Returns a token for [`FeedIndex::set_unknown_bounds`] if the engine has versions whose age is unknown.
+    pub(crate) fn unknown_bounds_token(&self) -> Option<u64> {
+        self.versions.zones.unknown_bounds_token()
     }
 
     /// Records that the versions of unknown age are no newer than `fresh`, which PD has issued after `token` was taken.
-    pub(crate) fn bound(&mut self, token: u64, fresh: Timestamp) {
-        self.versions.zones.bound(token, fresh);
+    pub(crate) fn set_unknown_bounds(&mut self, token: u64, fresh: Timestamp) {
+        self.versions.zones.set_unknown_bounds(token, fresh);
     }
 
     /// Lets catch-up scans skip the rest of a table if only the region with this range is written.
-    pub(crate) fn separate(&mut self, region: &KeyRange) {
-        self.versions.zones.separate(region);
+    pub(crate) fn split_zones_at(&mut self, region: &KeyRange) {
+        self.versions.zones.split_zones_at(region);
     }
 
     pub(crate) fn locks(&mut self) -> &mut LockIndex {

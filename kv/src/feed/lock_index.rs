@@ -31,7 +31,7 @@ const MAX_RANGES: usize = 4096;
 
 /// The key ranges in which one transaction may have locks.
 #[derive(Clone, Default)]
-struct Extent {
+struct TxnLockRanges {
     ranges: Arc<RangeSet>,
     /// Changes whenever a range is added. A scan proves nothing about a later revision.
     revision: u64,
@@ -57,16 +57,17 @@ fn add_to_runs(runs: &mut Vec<LockRun>, owner: Timestamp, key: &[u8]) {
 
 /// The locks of a store's engine, as far as they can block a step of the feed.
 pub(crate) struct LockIndex {
-    listed: BTreeMap<Bytes, PendingChange>,
+    listed_locks: BTreeMap<Bytes, PendingChange>,
     max_listed: usize,
-    extents: BTreeMap<Timestamp, Extent>,
+    extents: BTreeMap<Timestamp, TxnLockRanges>,
     last_revision: u64,
 }
 
 impl LockIndex {
     /// Creates an index that knows nothing yet. Its revisions are above `last_revision`.
     pub(super) fn new(max_listed: usize, last_revision: u64) -> Self {
-        let mut index = LockIndex { listed: BTreeMap::new(), max_listed, extents: BTreeMap::new(), last_revision };
+        let mut index =
+            LockIndex { listed_locks: BTreeMap::new(), max_listed, extents: BTreeMap::new(), last_revision };
         index.reset(&KeyRange::default());
         index
     }
@@ -81,21 +82,21 @@ impl LockIndex {
     }
 
     /// Follows a batch that the engine has written.
-    pub(super) fn written(&mut self, ops: &[WriteOp]) {
+    pub(super) fn after_write(&mut self, ops: &[WriteOp]) {
         let mut runs = Vec::new();
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
-                    Some(lock) if lock.is_spilled || self.listed.len() >= self.max_listed => {
+                    Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed => {
                         add_to_runs(&mut runs, lock.start_ts, key);
                     }
-                    Some(lock) => _ = self.listed.insert(Bytes::copy_from_slice(key), lock),
+                    Some(lock) => _ = self.listed_locks.insert(Bytes::copy_from_slice(key), lock),
                     None => {}
                 },
-                WriteOp::Delete(Cf::Lock, key) => _ = self.listed.remove(key),
+                WriteOp::Delete(Cf::Lock, key) => _ = self.listed_locks.remove(key),
                 WriteOp::DeleteRange(Cf::Lock, start, end) => {
                     let range = KeyRange::new(start.clone(), end.clone());
-                    self.listed.retain(|key, _| !range.contains(key));
+                    self.listed_locks.retain(|key, _| !range.contains(key));
                 }
                 WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(..) => {}
             }
@@ -126,11 +127,11 @@ impl LockIndex {
             }
         }
         self.extents.retain(|_, extent| !extent.ranges.is_empty());
-        scans.into_iter().flat_map(|scan| scan.found).for_each(|run| self.add_run(run));
+        scans.into_iter().flat_map(|scan| scan.found_runs).for_each(|run| self.add_run(run));
     }
 
     fn blocking_keys(&self, query: &FeedQuery) -> impl Iterator<Item = &Bytes> {
-        let listed = self.listed.iter();
+        let listed = self.listed_locks.iter();
         listed.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
     }
 
@@ -165,7 +166,7 @@ impl LockIndex {
 pub(crate) struct LockHints {
     /// Sorted.
     keys: Vec<Bytes>,
-    extents: Vec<(Timestamp, Extent)>,
+    extents: Vec<(Timestamp, TxnLockRanges)>,
 }
 
 /// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found`.
@@ -173,7 +174,7 @@ pub(crate) struct ExtentScan {
     owner: Timestamp,
     revision: u64,
     range: KeyRange,
-    found: Vec<LockRun>,
+    found_runs: Vec<LockRun>,
 }
 
 /// The key at which a page must end.
@@ -213,7 +214,7 @@ impl LockSearch<'_> {
                     Some(first) if range.contains(&first.key) => range.end = first.key.clone(),
                     _ => {}
                 }
-                let scan = ExtentScan { owner: *owner, revision: extent.revision, range, found: Vec::new() };
+                let scan = ExtentScan { owner: *owner, revision: extent.revision, range, found_runs: Vec::new() };
                 first = self.scan(scan)?.or(first);
             }
         }
@@ -223,7 +224,8 @@ impl LockSearch<'_> {
     fn blocking_lock(&self, key: &[u8]) -> Result<Option<PageEnd>, MvccError> {
         let lock = Reader::new(self.snapshot).lock(key)?;
         let lock = lock.filter(|lock| lock.blocks_read_at(self.query.until));
-        let lock = lock.filter(|lock| !self.query.passed.contains(&lock.start_ts.0)).map(|lock| lock.to_wire(key));
+        let lock =
+            lock.filter(|lock| !self.query.bypassed_txns.contains(&lock.start_ts.0)).map(|lock| lock.to_wire(key));
         Ok(lock.map(|lock| PageEnd { key: lock.key.clone(), lock: Some(lock) }))
     }
 
@@ -245,7 +247,7 @@ impl LockSearch<'_> {
                     break;
                 }
                 if scan.owner == UNKNOWN || scan.owner == lock.start_ts {
-                    add_to_runs(&mut scan.found, lock.start_ts, key);
+                    add_to_runs(&mut scan.found_runs, lock.start_ts, key);
                 }
             }
             (is_valid, self.records) = (cursor.next()?, self.records + 1);

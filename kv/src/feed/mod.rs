@@ -119,7 +119,7 @@ pub(crate) struct FeedQuery {
     pub(crate) until: Timestamp,
     pub(crate) old_values: bool,
     /// The start timestamps of transactions that cannot commit at or below `until`. Their locks are ignored.
-    pub(crate) passed: Vec<u64>,
+    pub(crate) bypassed_txns: Vec<u64>,
 }
 
 impl FeedQuery {
@@ -130,14 +130,14 @@ impl FeedQuery {
 
     /// Returns whether the transaction `owner`, which cannot commit below `earliest`, may still commit in the interval.
     fn waits_for(&self, owner: Timestamp, earliest: Timestamp) -> bool {
-        earliest <= self.until && !self.passed.contains(&owner.0)
+        earliest <= self.until && !self.bypassed_txns.contains(&owner.0)
     }
 }
 
 impl From<FeedRequest> for FeedQuery {
     fn from(FeedRequest { ranges, since, until, old_values, passed }: FeedRequest) -> Self {
         let ranges = ranges.into_iter().map(KeyRange::from).collect();
-        FeedQuery { ranges, since: Timestamp(since), until: Timestamp(until), old_values, passed }
+        FeedQuery { ranges, since: Timestamp(since), until: Timestamp(until), old_values, bypassed_txns: passed }
     }
 }
 
@@ -148,7 +148,7 @@ impl From<&FeedQuery> for FeedRequest {
             since: query.since.0,
             until: query.until.0,
             old_values: query.old_values,
-            passed: query.passed.clone(),
+            passed: query.bypassed_txns.clone(),
         }
     }
 }

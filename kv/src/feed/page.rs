@@ -11,7 +11,7 @@ use super::{
     FeedLimits, FeedQuery,
     lock_index::{ExtentScan, LockHints, LockSearch, PageEnd},
     range_set::RangeSet,
-    version_log::{ListedVersions, VersionHints},
+    version_log::{ChunkMergeCursor, VersionHints},
 };
 use crate::{
     codec,
@@ -30,8 +30,8 @@ pub(crate) struct PageReader<'a> {
     query: &'a FeedQuery,
     limits: FeedLimits,
     locks: LockSearch<'a>,
-    listed: ListedVersions<'a>,
-    unlisted: &'a RangeSet,
+    listed_versions: ChunkMergeCursor<'a>,
+    unlisted_ranges: &'a RangeSet,
     /// The number of versions examined so far.
     records: usize,
     /// The size of the changes read so far, in bytes.
@@ -54,8 +54,8 @@ impl<'a> PageReader<'a> {
             query,
             limits,
             locks: LockSearch { snapshot, query, hints: locks, max_records, records: 0, scans: Vec::new() },
-            listed: versions.versions_in_interval(query),
-            unlisted: &versions.unlisted,
+            listed_versions: versions.versions_in_interval(query),
+            unlisted_ranges: &versions.unlisted_ranges,
             records: 0,
             bytes: 0,
             arena: BytesMut::new(),
@@ -76,7 +76,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// Returns what the searches for locks have found out.
-    pub(crate) fn finish(self) -> Vec<ExtentScan> {
+    pub(crate) fn into_extent_scans(self) -> Vec<ExtentScan> {
         self.locks.scans
     }
 
@@ -101,10 +101,10 @@ impl<'a> PageReader<'a> {
     /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response
     /// has become full.
     fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
-        let mut unlisted = self.unlisted.within(part).peekable();
+        let mut unlisted = self.unlisted_ranges.within(part).peekable();
         let (mut versions, mut from) = (None, part.start.clone());
         loop {
-            let listed = self.listed.first_from(&from).filter(|key| part.contains(key));
+            let listed = self.listed_versions.first_from(&from).filter(|key| part.contains(key));
             // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
             let (start, end) = match (unlisted.next_if(|range| listed.is_none_or(|key| range.start <= *key)), listed) {
                 (Some(range), _) => (range.start.max(from), range.end),

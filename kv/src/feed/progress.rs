@@ -60,7 +60,7 @@ pub(crate) struct LeadershipCheck {
 
 impl LeadershipCheck {
     /// Adds a store's response. Returns the pages, from it or from earlier responses, that count now.
-    pub(crate) fn confirm(&mut self, store: StoreId, response: FeedResponse) -> Vec<RegionFeedPage> {
+    pub(crate) fn add_response(&mut self, store: StoreId, response: FeedResponse) -> Vec<RegionFeedPage> {
         self.replicas.extend(response.hibernating.iter().map(|replica| (store.0, replica.region_id, replica.term)));
         let is_confirmed = |page: &RegionFeedPage| {
             let in_term = |voter: &&u64| self.replicas.contains(&(**voter, page.region_id, page.term));
@@ -110,9 +110,9 @@ mod tests {
         };
         let asleep = RegionFeedPage { region_id: 7, term: 5, voters: vec![1, 2, 3], ..page("a", "b", &[]) };
         let (mut check, leased) = (LeadershipCheck::default(), page("b", "c", &[]));
-        assert_eq!(check.confirm(StoreId(1), response(5, vec![asleep.clone(), leased.clone()])), [leased]);
-        assert!(check.confirm(StoreId(4), response(5, vec![])).is_empty(), "a learner");
-        assert!(check.confirm(StoreId(2), response(6, vec![])).is_empty(), "a later term");
-        assert_eq!(check.confirm(StoreId(3), response(5, vec![])), [asleep]);
+        assert_eq!(check.add_response(StoreId(1), response(5, vec![asleep.clone(), leased.clone()])), [leased]);
+        assert!(check.add_response(StoreId(4), response(5, vec![])).is_empty(), "a learner");
+        assert!(check.add_response(StoreId(2), response(6, vec![])).is_empty(), "a later term");
+        assert_eq!(check.add_response(StoreId(3), response(5, vec![])), [asleep]);
     }
 }

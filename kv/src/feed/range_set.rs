@@ -29,12 +29,12 @@ impl RangeSet {
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.last_up_to(key).is_some_and(|(_, end)| end.is_empty() || key < &end[..])
+        self.floor_range(key).is_some_and(|(_, end)| end.is_empty() || key < &end[..])
     }
 
     /// Returns the parts of the set that lie in `range`, in key order.
     pub(crate) fn within(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
-        self.near(range).filter_map(move |member| member.intersect(range))
+        self.overlap_candidates(range).filter_map(move |member| member.intersect(range))
     }
 
     pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
@@ -46,7 +46,7 @@ impl RangeSet {
             return;
         }
         self.remove(&range);
-        if let Some((start, _)) = self.last_up_to(&range.start).filter(|(_, end)| **end == range.start) {
+        if let Some((start, _)) = self.floor_range(&range.start).filter(|(_, end)| **end == range.start) {
             range.start = start.clone();
         }
         if !range.end.is_empty()
@@ -59,7 +59,8 @@ impl RangeSet {
 
     /// Removes the keys of `range`. Returns whether the set had any of them.
     pub(crate) fn remove(&mut self, range: &KeyRange) -> bool {
-        let overlapping = Vec::from_iter(self.near(range).filter(|member| member.intersect(range).is_some()));
+        let overlapping =
+            Vec::from_iter(self.overlap_candidates(range).filter(|member| member.intersect(range).is_some()));
         for member in &overlapping {
             self.0.remove(&member.start);
             if member.start < range.start {
@@ -80,15 +81,15 @@ impl RangeSet {
     }
 
     /// Returns the last range that starts at or before `key`.
-    fn last_up_to(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
+    fn floor_range(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
         self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
     }
 
     /// Returns the ranges that overlap `range`, and possibly the one before them.
-    fn near(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
+    fn overlap_candidates(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
         let later = self.0.range::<[u8], _>((Bound::Excluded(&range.start[..]), Bound::Unbounded));
         let inside = later.take_while(move |(start, _)| range.contains(start));
-        self.last_up_to(&range.start).into_iter().chain(inside).map(range_of)
+        self.floor_range(&range.start).into_iter().chain(inside).map(range_of)
     }
 }
 

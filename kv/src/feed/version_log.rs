@@ -21,20 +21,26 @@ const MAX_CHUNK_BYTES: usize = 128 << 10;
 const MIN_CHUNKS: usize = 16;
 
 /// Engine keys of versions, in the order in which they were written.
-struct Chunk {
+struct VersionKeyChunk {
     keys: Vec<u8>,
     /// The offset in `keys` at which each key ends.
     ends: Vec<u32>,
-    oldest: Timestamp,
-    newest: Timestamp,
+    min_commit_ts: Timestamp,
+    max_commit_ts: Timestamp,
     /// The positions of the keys in key order. The first reader computes them.
-    order: OnceLock<Vec<u32>>,
+    sorted_positions: OnceLock<Vec<u32>>,
 }
 
-impl Default for Chunk {
+impl Default for VersionKeyChunk {
     fn default() -> Self {
         let (oldest, newest) = (Timestamp::MAX, Timestamp::ZERO);
-        Chunk { keys: Vec::new(), ends: Vec::new(), oldest, newest, order: OnceLock::new() }
+        VersionKeyChunk {
+            keys: Vec::new(),
+            ends: Vec::new(),
+            min_commit_ts: oldest,
+            max_commit_ts: newest,
+            sorted_positions: OnceLock::new(),
+        }
     }
 }
 
@@ -42,10 +48,11 @@ fn commit_ts_of(version_key: &[u8]) -> Timestamp {
     codec::split_versioned(version_key).map_or(Timestamp::ZERO, |(_, commit_ts)| commit_ts)
 }
 
-impl Chunk {
+impl VersionKeyChunk {
     fn push(&mut self, version_key: &[u8]) {
         let commit_ts = commit_ts_of(version_key);
-        (self.oldest, self.newest) = (self.oldest.min(commit_ts), self.newest.max(commit_ts));
+        (self.min_commit_ts, self.max_commit_ts) =
+            (self.min_commit_ts.min(commit_ts), self.max_commit_ts.max(commit_ts));
         self.keys.extend_from_slice(version_key);
         self.ends.push(self.keys.len() as u32);
     }
@@ -65,12 +72,12 @@ impl Chunk {
     }
 
     fn overlaps(&self, query: &FeedQuery) -> bool {
-        self.newest > query.since && self.oldest <= query.until
+        self.max_commit_ts > query.since && self.min_commit_ts <= query.until
     }
 
     /// Returns the lowest key from `from` on whose commit timestamp lies in the interval of `query`.
     fn first_from(&self, from: &[u8], query: &FeedQuery) -> Option<&[u8]> {
-        let order = self.order.get_or_init(|| {
+        let order = self.sorted_positions.get_or_init(|| {
             let mut order = Vec::from_iter(0..self.ends.len() as u32);
             order.sort_unstable_by_key(|at| self.key(*at));
             order
@@ -82,8 +89,8 @@ impl Chunk {
 
 /// A store's log of recent versions. Each version in its engine is listed here, or is within its zone's bound.
 pub(super) struct VersionLog {
-    open: Chunk,
-    full: VecDeque<Arc<Chunk>>,
+    open_chunk: VersionKeyChunk,
+    full_chunks: VecDeque<Arc<VersionKeyChunk>>,
     /// The memory of `full`, in bytes.
     bytes: usize,
     limit_bytes: usize,
@@ -95,8 +102,8 @@ impl VersionLog {
     /// Creates an empty log whose chunks suit a limit of `memory_bytes`.
     pub(super) fn new(memory_bytes: usize) -> Self {
         let chunk_bytes = (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES);
-        let (open, full, zones) = (Chunk::default(), VecDeque::new(), ZoneMap::default());
-        VersionLog { open, full, bytes: 0, limit_bytes: memory_bytes, chunk_bytes, zones }
+        let (open, full, zones) = (VersionKeyChunk::default(), VecDeque::new(), ZoneMap::default());
+        VersionLog { open_chunk: open, full_chunks: full, bytes: 0, limit_bytes: memory_bytes, chunk_bytes, zones }
     }
 
     pub(super) fn set_limit(&mut self, limit_bytes: usize) {
@@ -105,7 +112,7 @@ impl VersionLog {
     }
 
     /// Logs the versions of a batch.
-    pub(super) fn writing(&mut self, ops: &[WriteOp]) {
+    pub(super) fn before_write(&mut self, ops: &[WriteOp]) {
         for op in ops {
             // PD's keys have no timestamp. Their last bytes would make a chunk overlap every interval.
             if let WriteOp::Put(Cf::Data, key, _) = op
@@ -117,20 +124,20 @@ impl VersionLog {
     }
 
     fn push(&mut self, version_key: &[u8]) {
-        self.open.push(version_key);
-        if self.open.bytes() >= self.chunk_bytes {
-            let mut chunk = std::mem::take(&mut self.open);
+        self.open_chunk.push(version_key);
+        if self.open_chunk.bytes() >= self.chunk_bytes {
+            let mut chunk = std::mem::take(&mut self.open_chunk);
             chunk.keys.shrink_to_fit();
             chunk.ends.shrink_to_fit();
             self.bytes += chunk.bytes();
-            self.full.push_back(Arc::new(chunk));
+            self.full_chunks.push_back(Arc::new(chunk));
             self.evict();
         }
     }
 
     fn evict(&mut self) {
         while self.bytes > self.limit_bytes
-            && let Some(chunk) = self.full.pop_front()
+            && let Some(chunk) = self.full_chunks.pop_front()
         {
             self.bytes -= chunk.bytes();
             chunk.iter().for_each(|key| self.zones.raise(key));
@@ -139,41 +146,41 @@ impl VersionLog {
 
     /// Returns where the versions in the interval of `query` can be.
     pub(super) fn hints(&self, query: &FeedQuery) -> VersionHints {
-        let mut chunks = Vec::from_iter(self.full.iter().filter(|chunk| chunk.overlaps(query)).cloned());
-        if self.open.overlaps(query) {
-            let mut newest = Chunk::default();
-            self.open.iter().filter(|key| query.includes(commit_ts_of(key))).for_each(|key| newest.push(key));
+        let mut chunks = Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps(query)).cloned());
+        if self.open_chunk.overlaps(query) {
+            let mut newest = VersionKeyChunk::default();
+            self.open_chunk.iter().filter(|key| query.includes(commit_ts_of(key))).for_each(|key| newest.push(key));
             chunks.push(Arc::new(newest));
         }
-        VersionHints { chunks, unlisted: self.zones.newer_than(query.since) }
+        VersionHints { chunks, unlisted_ranges: self.zones.newer_than(query.since) }
     }
 }
 
 /// Where an engine snapshot can have the versions of one interval.
 pub(crate) struct VersionHints {
-    chunks: Vec<Arc<Chunk>>,
+    chunks: Vec<Arc<VersionKeyChunk>>,
     /// The engine keys that must be scanned, because the chunks may lack some of their versions.
-    pub(super) unlisted: RangeSet,
+    pub(super) unlisted_ranges: RangeSet,
 }
 
 impl VersionHints {
     /// Returns a cursor over the listed versions in the interval of `query`.
-    pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ListedVersions<'a> {
-        let first = |(at, chunk): (usize, &'a Arc<Chunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));
+    pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ChunkMergeCursor<'a> {
+        let first = |(at, chunk): (usize, &'a Arc<VersionKeyChunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));
         let heads = self.chunks.iter().enumerate().filter_map(first).collect();
-        ListedVersions { chunks: &self.chunks, query, heads }
+        ChunkMergeCursor { chunks: &self.chunks, query, heads }
     }
 }
 
 /// Merges the keys of several chunks in key order.
-pub(super) struct ListedVersions<'a> {
-    chunks: &'a [Arc<Chunk>],
+pub(super) struct ChunkMergeCursor<'a> {
+    chunks: &'a [Arc<VersionKeyChunk>],
     query: &'a FeedQuery,
     /// The next key of each chunk that has one, with the chunk's position.
     heads: BinaryHeap<Reverse<(&'a [u8], usize)>>,
 }
 
-impl<'a> ListedVersions<'a> {
+impl<'a> ChunkMergeCursor<'a> {
     /// Returns the lowest listed engine key from `from` on. `from` must not decrease between calls.
     pub(super) fn first_from(&mut self, from: &[u8]) -> Option<&'a [u8]> {
         let chunks = self.chunks;
@@ -199,10 +206,10 @@ mod tests {
         let mut log = VersionLog::new(1 << 16);
         for ts in 1..1000 {
             let keys = [codec::versioned(b"row", Timestamp(ts)), proto::keyspace::index_prefix(PD_KEYSPACE, 1, 0)];
-            log.writing(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
+            log.before_write(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
         }
         let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
-        assert!(log.full.len() > 1);
+        assert!(log.full_chunks.len() > 1);
         assert_eq!(log.hints(&query).chunks.len(), 1);
     }
 
@@ -214,7 +221,7 @@ mod tests {
             memory_bytes in 0..4000usize,
         ) {
             let mut log = VersionLog::new(memory_bytes);
-            log.zones.bound(0, Timestamp::ZERO);
+            log.zones.set_unknown_bounds(0, Timestamp::ZERO);
             let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
             keys.iter().for_each(|key| log.push(key));
             prop_assert!(log.bytes <= memory_bytes);
@@ -227,9 +234,9 @@ mod tests {
                 listed.push(key);
             }
             for key in keys.iter().filter(|key| query.includes(commit_ts_of(key))) {
-                prop_assert!(listed.contains(&&key[..]) || hints.unlisted.contains(key));
+                prop_assert!(listed.contains(&&key[..]) || hints.unlisted_ranges.contains(key));
             }
-            prop_assert!(hints.unlisted.is_empty() || keys.len() * 17 > memory_bytes);
+            prop_assert!(hints.unlisted_ranges.is_empty() || keys.len() * 17 > memory_bytes);
         }
     }
 }

@@ -22,7 +22,7 @@ const MAX_ZONES: usize = 8192;
 struct Zone {
     start: Bytes,
     /// No unlisted version that the store has written here is newer.
-    newest: Timestamp,
+    max_commit_ts: Timestamp,
     /// Whether `newest` also holds for the versions that the store has not written itself.
     is_bounded: bool,
     /// Whether the zone was cut to the borders of one table index.
@@ -34,7 +34,7 @@ struct Zone {
 pub(super) struct ZoneMap {
     zones: Vec<Zone>,
     /// The position of the zone that was raised last. Consecutive keys mostly share it.
-    last: usize,
+    last_raised_index: usize,
     /// How often a bound has become unknown.
     resets: u64,
     has_unknown: bool,
@@ -42,7 +42,7 @@ pub(super) struct ZoneMap {
 
 impl Default for ZoneMap {
     fn default() -> Self {
-        ZoneMap { zones: vec![Zone::default()], last: 0, resets: 0, has_unknown: true }
+        ZoneMap { zones: vec![Zone::default()], last_raised_index: 0, resets: 0, has_unknown: true }
     }
 }
 
@@ -51,47 +51,47 @@ impl ZoneMap {
     pub(super) fn raise(&mut self, version_key: &[u8]) {
         let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
         let starts_above = |at: usize| self.zones.get(at).is_none_or(|zone| version_key < &zone.start[..]);
-        if starts_above(self.last) || !starts_above(self.last + 1) {
-            self.last = self.position(version_key);
+        if starts_above(self.last_raised_index) || !starts_above(self.last_raised_index + 1) {
+            self.last_raised_index = self.position(version_key);
         }
-        if !self.zones[self.last].is_one_index
+        if !self.zones[self.last_raised_index].is_one_index
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
-            self.cut_around(&keyspace::index_range(keyspace, table, index));
-            self.last = self.position(version_key);
-            self.zones[self.last].is_one_index = true;
+            self.split_at_boundaries(&keyspace::index_range(keyspace, table, index));
+            self.last_raised_index = self.position(version_key);
+            self.zones[self.last_raised_index].is_one_index = true;
         }
-        let zone = &mut self.zones[self.last];
-        zone.newest = zone.newest.max(commit_ts);
+        let zone = &mut self.zones[self.last_raised_index];
+        zone.max_commit_ts = zone.max_commit_ts.max(commit_ts);
     }
 
     /// Gives a region its own zones while there is room, so that its writes leave the bounds of its neighbours alone.
-    pub(super) fn separate(&mut self, region: &KeyRange) {
+    pub(super) fn split_zones_at(&mut self, region: &KeyRange) {
         if self.zones.len() < MAX_ZONES / 2 {
-            self.cut_around(region);
+            self.split_at_boundaries(region);
         }
     }
 
     /// Makes the bounds of `range` unknown.
     pub(super) fn reset(&mut self, range: &KeyRange) {
-        self.cut_around(range);
+        self.split_at_boundaries(range);
         self.zones.iter_mut().filter(|zone| range.contains(&zone.start)).for_each(|zone| zone.is_bounded = false);
         (self.resets, self.has_unknown) = (self.resets + 1, true);
     }
 
-    /// If some bounds are unknown, returns the token for [`ZoneMap::bound`].
-    pub(super) fn unknown_bounds(&self) -> Option<u64> {
+    /// If some bounds are unknown, returns the token for [`ZoneMap::set_unknown_bounds`].
+    pub(super) fn unknown_bounds_token(&self) -> Option<u64> {
         self.has_unknown.then_some(self.resets)
     }
 
     /// Sets the unknown bounds to `fresh`, which PD must have issued after `token` was taken. Does nothing if more
     /// bounds have become unknown since.
-    pub(super) fn bound(&mut self, token: u64, fresh: Timestamp) {
+    pub(super) fn set_unknown_bounds(&mut self, token: u64, fresh: Timestamp) {
         if token != self.resets {
             return;
         }
         for zone in self.zones.iter_mut().filter(|zone| !zone.is_bounded) {
-            (zone.newest, zone.is_bounded) = (zone.newest.max(fresh), true);
+            (zone.max_commit_ts, zone.is_bounded) = (zone.max_commit_ts.max(fresh), true);
         }
         self.has_unknown = false;
     }
@@ -99,7 +99,7 @@ impl ZoneMap {
     /// Returns the engine keys that may have unlisted versions above `since`.
     pub(super) fn newer_than(&self, since: Timestamp) -> RangeSet {
         let end = |at: usize| self.zones.get(at + 1).map(|next| next.start.clone()).unwrap_or_default();
-        let newer = self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.newest > since);
+        let newer = self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.max_commit_ts > since);
         newer.map(|(at, zone)| KeyRange::new(zone.start.clone(), end(at))).collect()
     }
 
@@ -108,11 +108,11 @@ impl ZoneMap {
     }
 
     /// Makes zones start at both borders of `range`.
-    fn cut_around(&mut self, range: &KeyRange) {
+    fn split_at_boundaries(&mut self, range: &KeyRange) {
         if self.zones.len() + 2 > MAX_ZONES {
             let join = |pair: &[Zone]| Zone {
                 start: pair[0].start.clone(),
-                newest: pair.iter().map(|zone| zone.newest).max().unwrap_or_default(),
+                max_commit_ts: pair.iter().map(|zone| zone.max_commit_ts).max().unwrap_or_default(),
                 is_bounded: pair.iter().all(|zone| zone.is_bounded),
                 is_one_index: false,
             };
@@ -140,7 +140,7 @@ mod tests {
 
     fn bounded_at(ts: u64) -> ZoneMap {
         let mut zones = ZoneMap::default();
-        zones.bound(zones.unknown_bounds().unwrap(), Timestamp(ts));
+        zones.set_unknown_bounds(zones.unknown_bounds_token().unwrap(), Timestamp(ts));
         zones
     }
 
@@ -152,7 +152,7 @@ mod tests {
     fn a_write_raises_only_its_index_in_its_region() {
         let mut zones = bounded_at(10);
         let last_region = KeyRange::new(row(8, 100), index_range(1, 8, 0).end);
-        zones.separate(&last_region);
+        zones.split_zones_at(&last_region);
         zones.raise(&codec::versioned(&row(5, 1), Timestamp(20)));
         zones.raise(&codec::versioned(&row(8, 200), Timestamp(30)));
         assert_eq!(newer(&zones, 9), [KeyRange::default()]);
@@ -165,13 +165,13 @@ mod tests {
     fn a_timestamp_from_before_a_snapshot_is_no_bound_for_it() {
         let (mut zones, first, second) = (bounded_at(10), KeyRange::new("a", "b"), KeyRange::new("x", ""));
         zones.reset(&first);
-        let token = zones.unknown_bounds().unwrap();
+        let token = zones.unknown_bounds_token().unwrap();
         zones.reset(&second);
-        zones.bound(token, Timestamp(20));
+        zones.set_unknown_bounds(token, Timestamp(20));
         assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
-        zones.bound(zones.unknown_bounds().unwrap(), Timestamp(30));
+        zones.set_unknown_bounds(zones.unknown_bounds_token().unwrap(), Timestamp(30));
         assert_eq!((newer(&zones, 29), newer(&zones, 30)), (vec![first, second], vec![]));
-        assert_eq!(zones.unknown_bounds(), None);
+        assert_eq!(zones.unknown_bounds_token(), None);
     }
 
     #[test]

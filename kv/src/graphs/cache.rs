@@ -48,22 +48,22 @@ enum Phase {
 struct Entry<G> {
     graph: G,
     /// The description of the index, as in `NearestSearch.index`.
-    index: Bytes,
+    index_spec: Bytes,
     /// The range that the graph was built for. A split during the build may shorten it.
-    planned: KeyRange,
+    planned_range: KeyRange,
     /// The range whose writes are tracked. Once the build has ended, it ends at `reached`.
-    range: KeyRange,
+    tracked_range: KeyRange,
     /// The key below which the build has added all entries.
-    reached: Bytes,
+    built_up_to: Bytes,
     phase: Phase,
     /// The changed keys, each with the number of its last write.
-    changed: BTreeMap<Bytes, u64>,
+    changed_keys: BTreeMap<Bytes, u64>,
     changed_bytes: usize,
     graph_bytes: usize,
     needs_rebuild: bool,
-    created: Instant,
-    used: Instant,
-    updated: Instant,
+    created_at: Instant,
+    last_used: Instant,
+    last_updated: Instant,
 }
 
 /// A store's graphs. Their ranges may overlap: after a split, the old graph answers until the new ones are ready.
@@ -91,18 +91,18 @@ impl<G> Entry<G> {
         self.graph_bytes + self.changed_bytes
     }
 
-    fn mark(&mut self, key: &[u8], write: u64) {
-        if self.changed.insert(Bytes::copy_from_slice(key), write).is_none() {
+    fn mark_changed(&mut self, key: &[u8], write: u64) {
+        if self.changed_keys.insert(Bytes::copy_from_slice(key), write).is_none() {
             self.changed_bytes += key.len() + KEY_OVERHEAD_BYTES;
         }
     }
 
     fn changed_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a Bytes, &'a u64)> {
-        self.changed.range(range.start.clone()..).take_while(move |(key, _)| range.contains(key))
+        self.changed_keys.range(range.start.clone()..).take_while(move |(key, _)| range.contains(key))
     }
 
     fn is_idle(&self, now: Instant) -> bool {
-        self.phase == Phase::Ready && now.since(self.used) >= PROTECTED_FOR
+        self.phase == Phase::Ready && now.since(self.last_used) >= PROTECTED_FOR
     }
 }
 
@@ -124,8 +124,8 @@ impl<G> GraphCache<G> {
         }
         for op in ops {
             match op {
-                WriteOp::Put(Cf::Data, key, _) => self.mark(&key[..key.len().saturating_sub(codec::TS_LEN)]),
-                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.mark(key),
+                WriteOp::Put(Cf::Data, key, _) => self.mark_changed(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.mark_changed(key),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));
                 }
@@ -134,21 +134,21 @@ impl<G> GraphCache<G> {
         }
     }
 
-    fn mark(&mut self, key: &[u8]) {
+    fn mark_changed(&mut self, key: &[u8]) {
         self.counter += 1;
         let mut has_overflow = false;
-        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.range.contains(key)) {
-            entry.mark(key, self.counter);
-            has_overflow |= entry.changed.len() > MAX_CHANGED;
+        for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.tracked_range.contains(key)) {
+            entry.mark_changed(key, self.counter);
+            has_overflow |= entry.changed_keys.len() > MAX_CHANGED;
         }
         if has_overflow {
-            self.entries.retain(|_, entry| entry.changed.len() <= MAX_CHANGED);
+            self.entries.retain(|_, entry| entry.changed_keys.len() <= MAX_CHANGED);
         }
     }
 
     /// Drops the graphs that overlap `range`, including those being built, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
-        self.entries.retain(|_, entry| entry.range.intersect(range).is_none());
+        self.entries.retain(|_, entry| entry.tracked_range.intersect(range).is_none());
     }
 
     /// Drops one graph.
@@ -158,15 +158,15 @@ impl<G> GraphCache<G> {
 
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
     pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
-        let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.range.contains(key);
+        let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
         let mut serving = self.entries.range(ids_of(key)).rev().filter(|(_, entry)| serves(entry));
-        let id = *serving.find(|(_, entry)| *entry.index == *index)?.0;
+        let id = *serving.find(|(_, entry)| *entry.index_spec == *index)?.0;
         for older in Vec::from_iter(serving.filter(|(_, entry)| entry.is_idle(now)).map(|(id, _)| *id)) {
             self.remove(older);
         }
         let entry = self.entries.get_mut(&id)?;
-        entry.used = now;
-        Some((id, &entry.graph, &entry.range))
+        entry.last_used = now;
+        Some((id, &entry.graph, &entry.tracked_range))
     }
 
     /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
@@ -178,15 +178,16 @@ impl<G> GraphCache<G> {
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
     pub fn ready_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
         let ready = self.entries.iter().filter(|(_, entry)| entry.phase != Phase::Building);
-        let parts = ready.filter_map(|(id, entry)| Some((id.0, (entry.range.intersect(range)?, entry.index.clone()))));
+        let parts = ready
+            .filter_map(|(id, entry)| Some((id.0, (entry.tracked_range.intersect(range)?, entry.index_spec.clone()))));
         BTreeMap::from_iter(parts).into_values().collect()
     }
 
     /// Lets the builds that have not reached the region border `key` yet end there, so that a split wastes no work.
     fn shorten_builds(&mut self, key: &Bytes) {
         for (_, entry) in self.entries.range_mut(ids_of(key)).filter(|(_, entry)| entry.phase == Phase::Building) {
-            if entry.reached < *key && entry.planned.contains(key) {
-                entry.planned.end = key.clone();
+            if entry.built_up_to < *key && entry.planned_range.contains(key) {
+                entry.planned_range.end = key.clone();
             }
         }
     }
@@ -195,14 +196,15 @@ impl<G> GraphCache<G> {
     pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphNeed {
         self.shorten_builds(&range.start);
         self.shorten_builds(&range.end);
-        let is_own = |entry: &&Entry<G>| entry.planned == *range && *entry.index == *index;
+        let is_own = |entry: &&Entry<G>| entry.planned_range == *range && *entry.index_spec == *index;
         if let Some(entry) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
             if entry.phase == Phase::Building {
                 return GraphNeed::Wait;
             }
             // A partial graph is replaced only if the new one can be at least twice as large.
-            let can_grow = entry.reached < entry.planned.end && self.bytes() + 2 * entry.bytes() <= self.build_bytes();
-            if !(entry.needs_rebuild || can_grow) || now.since(entry.created) < REBUILD_AFTER {
+            let can_grow =
+                entry.built_up_to < entry.planned_range.end && self.bytes() + 2 * entry.bytes() <= self.build_bytes();
+            if !(entry.needs_rebuild || can_grow) || now.since(entry.created_at) < REBUILD_AFTER {
                 return GraphNeed::Nothing;
             }
         }
@@ -220,23 +222,24 @@ impl<G> GraphCache<G> {
     /// Registers an empty graph for `range`, and ends the builds that overlap it. Call it before taking the snapshot
     /// that the graph is built from.
     pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
-        self.entries.retain(|_, entry| entry.phase != Phase::Building || entry.planned.intersect(range).is_none());
+        self.entries
+            .retain(|_, entry| entry.phase != Phase::Building || entry.planned_range.intersect(range).is_none());
         self.counter += 1;
         let id = (ids_of(&range.start).start().0, self.counter);
         let entry = Entry {
             graph,
-            index: Bytes::copy_from_slice(index),
-            planned: range.clone(),
-            range: range.clone(),
-            reached: range.start.clone(),
+            index_spec: Bytes::copy_from_slice(index),
+            planned_range: range.clone(),
+            tracked_range: range.clone(),
+            built_up_to: range.start.clone(),
             phase: Phase::Building,
-            changed: BTreeMap::new(),
+            changed_keys: BTreeMap::new(),
             changed_bytes: 0,
             graph_bytes: 0,
             needs_rebuild: false,
-            created: now,
-            used: now,
-            updated: now,
+            created_at: now,
+            last_used: now,
+            last_updated: now,
         };
         self.entries.insert(id, entry);
         id
@@ -247,23 +250,25 @@ impl<G> GraphCache<G> {
     pub fn built(&mut self, id: GraphId, step: (Bytes, usize), locked: &[Bytes], now: Instant) -> Option<KeyRange> {
         self.counter += 1;
         let entry = self.entries.get_mut(&id)?;
-        ((entry.reached, entry.graph_bytes), entry.used) = (step, now);
-        locked.iter().for_each(|key| entry.mark(key, self.counter));
-        let rest = KeyRange::new(entry.reached.clone(), entry.planned.end.clone());
+        ((entry.built_up_to, entry.graph_bytes), entry.last_used) = (step, now);
+        locked.iter().for_each(|key| entry.mark_changed(key, self.counter));
+        let rest = KeyRange::new(entry.built_up_to.clone(), entry.planned_range.end.clone());
         (self.make_room(self.build_bytes(), now) && rest.start < rest.end).then_some(rest)
     }
 
     /// Records that a build has failed. Its graph serves no key, and delays the next build of its range.
     pub fn abandon(&mut self, id: GraphId) {
-        self.entries.entry(id).and_modify(|entry| entry.reached = entry.range.start.clone());
+        self.entries.entry(id).and_modify(|entry| entry.built_up_to = entry.tracked_range.start.clone());
     }
 
     /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
     pub fn end_build(&mut self, id: GraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        (entry.phase, entry.range.end) = (Phase::Ready, entry.reached.clone());
-        let (planned, range) = (entry.planned.clone(), entry.range.clone());
-        let is_replaced = |old: &Entry<G>| range.covers(&old.range) || (old.range.is_empty() && old.planned == planned);
+        (entry.phase, entry.tracked_range.end) = (Phase::Ready, entry.built_up_to.clone());
+        let (planned, range) = (entry.planned_range.clone(), entry.tracked_range.clone());
+        let is_replaced = |old: &Entry<G>| {
+            range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned)
+        };
         self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
     }
 
@@ -271,10 +276,10 @@ impl<G> GraphCache<G> {
     pub fn begin_update(&mut self, id: GraphId, range: &KeyRange, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         let is_due = entry.phase == Phase::Ready
-            && now.since(entry.updated) >= UPDATE_EVERY
+            && now.since(entry.last_updated) >= UPDATE_EVERY
             && entry.changed_in(range).next().is_some();
         if is_due {
-            (entry.phase, entry.updated) = (Phase::Updating, now);
+            (entry.phase, entry.last_updated) = (Phase::Updating, now);
         }
         is_due
     }
@@ -292,8 +297,8 @@ impl<G> GraphCache<G> {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         (entry.graph_bytes, entry.needs_rebuild) = size;
         for (key, write) in changes {
-            if entry.changed.get(key) == Some(write) {
-                entry.changed.remove(key);
+            if entry.changed_keys.get(key) == Some(write) {
+                entry.changed_keys.remove(key);
                 entry.changed_bytes -= key.len() + KEY_OVERHEAD_BYTES;
             }
         }
@@ -311,7 +316,7 @@ impl<G> GraphCache<G> {
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes() >= bytes {
             let idle = self.entries.iter().filter(|(_, entry)| entry.is_idle(now));
-            let Some(oldest) = idle.min_by_key(|(_, entry)| entry.used).map(|(id, _)| *id) else { return false };
+            let Some(oldest) = idle.min_by_key(|(_, entry)| entry.last_used).map(|(id, _)| *id) else { return false };
             self.remove(oldest);
         }
         true

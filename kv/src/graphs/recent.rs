@@ -12,13 +12,13 @@ use super::MAX_OVERLAY;
 pub(crate) struct RecentVersions {
     versions: BTreeSet<(Timestamp, Bytes)>,
     /// No version that is missing from `versions` is newer than this.
-    floor: Timestamp,
+    complete_after_ts: Timestamp,
 }
 
 impl RecentVersions {
     /// Records that the graph has taken in versions up to `ts`, without listing their keys.
     pub fn raise_floor(&mut self, ts: Timestamp) {
-        self.floor = self.floor.max(ts);
+        self.complete_after_ts = self.complete_after_ts.max(ts);
     }
 
     /// Records that the graph has taken in the version of `key` that was committed at `commit_ts`.
@@ -35,7 +35,8 @@ impl RecentVersions {
     /// all known.
     pub fn newer_than(&self, ts: Timestamp, range: &KeyRange) -> Option<Vec<Bytes>> {
         let newer = self.versions.iter().rev().take_while(|(commit_ts, _)| *commit_ts > ts);
-        (ts >= self.floor).then(|| newer.map(|(_, key)| key).filter(|key| range.contains(key)).cloned().collect())
+        (ts >= self.complete_after_ts)
+            .then(|| newer.map(|(_, key)| key).filter(|key| range.contains(key)).cloned().collect())
     }
 }
 

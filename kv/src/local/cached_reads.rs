@@ -14,7 +14,7 @@ fn grant_safe_point(local: &LocalKv, safe_point: Timestamp) {
 }
 
 /// Starts a store whose row cache holds `A` and `B`, each with itself as its value.
-async fn cached() -> LocalKv {
+async fn start_cached_store() -> LocalKv {
     let local = LocalKv::start(&[], None);
     grant_safe_point(&local, Timestamp::ZERO);
     let txn = local.client.begin().await.unwrap();
@@ -32,7 +32,7 @@ fn scanned_keys(txn: &Txn) -> Option<Vec<Bytes>> {
 
 #[tokio::test]
 async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
-    let local = cached().await;
+    let local = start_cached_store().await;
     let txn = local.client.begin().await.unwrap();
     let earlier = txn.as_statement();
     txn.delete(A).unwrap();
@@ -45,7 +45,7 @@ async fn a_cached_read_sees_the_own_writes_of_earlier_statements() {
 
 #[tokio::test]
 async fn special_and_collected_timestamps_need_a_request() {
-    let local = cached().await;
+    let local = start_cached_store().await;
     let txn = local.client.begin().await.unwrap();
     assert_eq!(txn.get_cached(&[C]), Some(vec![None]));
     for ts in [Timestamp::ZERO, Timestamp::MAX] {

@@ -7,22 +7,22 @@ use super::*;
 use crate::{ClientConfig, CommitOptions, Error, ScanOptions, client::Txn, planted::PlantedSlot};
 
 /// An `Rpc` that loses, delays and duplicates messages, determined by a seed.
-struct BadWire {
+struct FaultyRpc {
     service: Service,
     clock: Arc<dyn Clock>,
     state: AtomicU64,
-    lost: AtomicU32,
+    lost_messages: AtomicU32,
 }
 
-impl BadWire {
-    fn roll(&self, sides: u64) -> u64 {
+impl FaultyRpc {
+    fn random_below(&self, sides: u64) -> u64 {
         let step = |x: u64| x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let before = self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |x| Some(step(x))).unwrap();
         (step(before) >> 33) % sides
     }
 
-    fn later(&self, request: KvRequest) {
-        let (service, pause) = (self.service.clone(), self.clock.sleep(Duration::from_millis(self.roll(40))));
+    fn deliver_later(&self, request: KvRequest) {
+        let (service, pause) = (self.service.clone(), self.clock.sleep(Duration::from_millis(self.random_below(40))));
         LocalSpawn.spawn(
             async move {
                 pause.await;
@@ -34,24 +34,24 @@ impl BadWire {
 }
 
 #[async_trait]
-impl Rpc for BadWire {
+impl Rpc for FaultyRpc {
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let lost = || {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.lost_messages.fetch_add(1, Ordering::Relaxed);
             Err(RpcError::Lost(store, "on a bad wire".into()))
         };
-        match self.roll(20) {
+        match self.random_below(20) {
             0 => Err(RpcError::Unreachable(store, "a bad wire".into())),
             1 | 2 => {
                 self.service.call(request).await;
                 lost()
             }
             3 | 4 => {
-                self.later(request);
+                self.deliver_later(request);
                 lost()
             }
             5 => {
-                self.later(request.clone());
+                self.deliver_later(request.clone());
                 Ok(self.service.call(request).await)
             }
             _ => Ok(self.service.call(request).await),
@@ -76,16 +76,16 @@ fn receipt(worker: u64, n: u64) -> Bytes {
     Bytes::from(format!("{}receipt{worker}.{n:03}", ["a", "h", "t"][(n % 3) as usize]))
 }
 
-fn number(value: Option<Bytes>) -> i64 {
+fn parse_balance(value: Option<Bytes>) -> i64 {
     value.and_then(|v| std::str::from_utf8(&v).ok()?.parse().ok()).expect("an account holds a number")
 }
 
 /// Makes one attempt to transfer money between two random accounts, which may lie in different regions.
-async fn transfer(client: &Client, wire: &BadWire, receipt: Bytes) -> Result<(), Error> {
+async fn transfer(client: &Client, wire: &FaultyRpc, receipt: Bytes) -> Result<(), Error> {
     let txn = client.begin().await?;
-    let (from, to, amount) = (wire.roll(ACCOUNTS), wire.roll(ACCOUNTS), wire.roll(5) as i64);
-    let have = number(txn.get(&account(from)).await?);
-    let other = number(txn.get(&account(to)).await?);
+    let (from, to, amount) = (wire.random_below(ACCOUNTS), wire.random_below(ACCOUNTS), wire.random_below(5) as i64);
+    let have = parse_balance(txn.get(&account(from)).await?);
+    let other = parse_balance(txn.get(&account(to)).await?);
     if from != to {
         txn.put(account(from), (have - amount).to_string())?;
         txn.put(account(to), (other + amount).to_string())?;
@@ -94,20 +94,20 @@ async fn transfer(client: &Client, wire: &BadWire, receipt: Bytes) -> Result<(),
     txn.commit(CommitOptions::default()).await.map(|_| ())
 }
 
-async fn sum(txn: &Txn) -> Result<i64, Error> {
+async fn total_balance(txn: &Txn) -> Result<i64, Error> {
     let mut sum = 0;
     let mut scan = txn.scan(ScanOptions { page_bytes: 60, ..ScanOptions::default() });
     while let Some(page) = scan.next_page().await? {
         let balances = page.rows.into_iter().filter(|(key, _)| key.ends_with(b"account"));
-        sum += balances.map(|(_, value)| number(Some(value))).sum::<i64>();
+        sum += balances.map(|(_, value)| parse_balance(Some(value))).sum::<i64>();
     }
     Ok(sum)
 }
 
-async fn run(seed: u64, plant: PlantedSlot) {
+async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
     let (service, clock) = (local.service.clone(), local.clock.clone());
-    let wire = Arc::new(BadWire { service, clock, state: AtomicU64::new(seed), lost: AtomicU32::new(0) });
+    let wire = Arc::new(FaultyRpc { service, clock, state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let setup = local.client.begin().await.unwrap();
@@ -122,7 +122,7 @@ async fn run(seed: u64, plant: PlantedSlot) {
                 let outcome = transfer(&client, &wire, receipt(worker, n)).await;
                 outcomes.push((receipt(worker, n), outcome));
                 let snapshot = client.begin().await.unwrap();
-                assert_eq!(sum(&snapshot).await, Ok(ACCOUNTS as i64 * START), "seed {seed}");
+                assert_eq!(total_balance(&snapshot).await, Ok(ACCOUNTS as i64 * START), "seed {seed}");
             }
             outcomes
         }
@@ -143,34 +143,34 @@ async fn run(seed: u64, plant: PlantedSlot) {
             committed += u32::from(there);
         }
     }
-    assert!(committed > 10 && wire.lost.load(Ordering::Relaxed) > 100, "seed {seed} tested too little");
+    assert!(committed > 10 && wire.lost_messages.load(Ordering::Relaxed) > 100, "seed {seed} tested too little");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_wire_loses_no_money() {
+async fn faulty_rpc_preserves_balance() {
     for seed in 1..=3 {
-        run(seed, PlantedSlot::default()).await;
+        run_bank_workload(seed, PlantedSlot::default()).await;
     }
 }
 
 /// Holds the prewrite of one key back until four other prewrites are done.
-struct LateKey {
+struct DelayedPrewriteRpc {
     service: Service,
     key: &'static str,
-    done: tokio::sync::watch::Sender<u32>,
+    finished_prewrites: tokio::sync::watch::Sender<u32>,
 }
 
 #[async_trait]
-impl Rpc for LateKey {
+impl Rpc for DelayedPrewriteRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body else {
             return Ok(self.service.call(request).await);
         };
         if prewrite.mutations[0].key == self.key {
-            self.done.subscribe().wait_for(|done| *done >= 4).await.unwrap();
+            self.finished_prewrites.subscribe().wait_for(|done| *done >= 4).await.unwrap();
         }
         let reply = self.service.call(request).await;
-        self.done.send_modify(|done| *done += 1);
+        self.finished_prewrites.send_modify(|done| *done += 1);
         Ok(reply)
     }
 
@@ -184,7 +184,8 @@ async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
     let (done, mut both) = (tokio::sync::watch::Sender::new(0), Vec::new());
     for (primary, key) in [("a", "h"), ("b", "t")] {
-        let wire = Arc::new(LateKey { service: local.service.clone(), key, done: done.clone() });
+        let wire =
+            Arc::new(DelayedPrewriteRpc { service: local.service.clone(), key, finished_prewrites: done.clone() });
         let client = Client::with_config(
             wire,
             local.pd.clone(),
@@ -205,7 +206,7 @@ async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
 async fn planted_bugs_of_the_client_are_found() {
     use crate::planted::Planted;
     for bug in [Planted::DropSecondaryCommit, Planted::LostIsRefused] {
-        let found = tokio::runtime::Handle::current().spawn(run(1, PlantedSlot::of(bug))).await;
+        let found = tokio::runtime::Handle::current().spawn(run_bank_workload(1, PlantedSlot::of(bug))).await;
         assert!(found.is_err_and(|e| e.is_panic()), "{bug:?} was not found");
     }
 }

@@ -8,7 +8,7 @@ use crate::{CacheLimits, Change, CommitOptions, Error, FeedLimits, FeedOptions, 
 const TINY: FeedLimits = FeedLimits { memory_bytes: 0, listed_locks: 0, page_bytes: 1, page_records: 1 };
 
 /// Starts a store with the regions `..h`, `h..p` and `p..`. Its client spills whenever it is asked to make room.
-fn local(feed: FeedLimits) -> LocalKv {
+fn start_store(feed: FeedLimits) -> LocalKv {
     let config = ClientConfig { spill_bytes: 0, ..ClientConfig::default() };
     let local = LocalKv::start_with(&["h".into(), "p".into()], None, config);
     LocalKv { service: local.service.with_caches(CacheLimits { feed, ..CacheLimits::default() }), ..local }
@@ -37,7 +37,7 @@ fn all_keys(since: Timestamp, until: Timestamp) -> FeedOptions {
 }
 
 /// Returns the changes of one step in commit order, each as `key:old>new`.
-async fn step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
+async fn read_step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
     let (mut scan, mut changes) = (local.client.changes(options), Vec::new());
     while let Some(page) = scan.next_page().await? {
         changes.extend(page);
@@ -48,8 +48,8 @@ async fn step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
     Ok(Vec::from_iter(changes.iter().map(show)).join(" "))
 }
 
-async fn since(local: &LocalKv, since: Timestamp) -> String {
-    step(local, all_keys(since, now(local).await)).await.unwrap()
+async fn changes_since(local: &LocalKv, since: Timestamp) -> String {
+    read_step(local, all_keys(since, now(local).await)).await.unwrap()
 }
 
 async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
@@ -60,10 +60,10 @@ async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
 #[tokio::test]
 async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
     for (limits, is_followed) in [(FeedLimits::default(), true), (FeedLimits::default(), false), (TINY, true)] {
-        let local = local(limits);
+        let local = start_store(limits);
         let first = commit(&local, &[("a", "0"), ("k", "0")]).await;
         if is_followed {
-            assert_eq!(since(&local, Timestamp::ZERO).await, "a:>0 k:>0");
+            assert_eq!(changes_since(&local, Timestamp::ZERO).await, "a:>0 k:>0");
         }
         let start = now(&local).await.max(first);
         commit(&local, &[("a", "1"), ("b", "1")]).await;
@@ -72,18 +72,18 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
         locker.commit(CommitOptions::default()).await.unwrap();
         let middle = commit(&local, &[("a", "2"), ("k", "")]).await;
         commit(&local, &[("a", "3"), ("k", "3")]).await;
-        assert_eq!(since(&local, start).await, "a:0>1 b:>1 x:> a:1>2 k:0> a:2>3 k:>3");
-        assert_eq!(since(&local, middle).await, "a:2>3 k:>3");
+        assert_eq!(changes_since(&local, start).await, "a:0>1 b:>1 x:> a:1>2 k:0> a:2>3 k:>3");
+        assert_eq!(changes_since(&local, middle).await, "a:2>3 k:>3");
         let ranges = vec![KeyRange::new("j", "l"), KeyRange::new("a", "b")];
         let some = FeedOptions { ranges, since: start, until: middle, old_values: false };
-        assert_eq!(step(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
+        assert_eq!(read_step(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
     }
 }
 
 #[tokio::test]
 async fn a_large_transaction_is_pushed_and_comes_whole() {
     for limits in [FeedLimits::default(), TINY] {
-        let local = local(limits);
+        let local = start_store(limits);
         let start = now(&local).await;
         let large = begin(&local, &[("a", "1"), ("c", "1"), ("k", "1"), ("x", "1")]).await;
         large.make_room().await.unwrap();
@@ -91,20 +91,20 @@ async fn a_large_transaction_is_pushed_and_comes_whole() {
         undone.make_room().await.unwrap();
         commit(&local, &[("b", "2")]).await;
         let resolved = now(&local).await;
-        assert_eq!(step(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
-        assert_eq!(since(&local, resolved).await, "");
+        assert_eq!(read_step(&local, all_keys(start, resolved)).await.unwrap(), "b:>2");
+        assert_eq!(changes_since(&local, resolved).await, "");
         large.put("z", "1").unwrap();
         assert!(large.commit(CommitOptions::default()).await.unwrap() > resolved);
         undone.rollback();
-        assert_eq!(since(&local, resolved).await, "a:>1 c:>1 k:>1 x:>1 z:>1");
+        assert_eq!(changes_since(&local, resolved).await, "a:>1 c:>1 k:>1 x:>1 z:>1");
     }
 }
 
 #[tokio::test]
 async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
-    let local = local(FeedLimits::default());
+    let local = start_store(FeedLimits::default());
     let start_ts = now(&local).await;
-    assert_eq!(since(&local, start_ts).await, "");
+    assert_eq!(changes_since(&local, start_ts).await, "");
     for key in ["a", "k"] {
         let mutations = vec![proto::wire::Mutation { key: key.into(), value: "1".into(), ..Default::default() }];
         let (primary, start_ts) = ("a".into(), start_ts.0);
@@ -112,7 +112,7 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
         call(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
     }
     let commit_ts = now(&local).await.0;
-    let mut changes = since(&local, start_ts).boxed();
+    let mut changes = changes_since(&local, start_ts).boxed();
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut changes).await.is_err());
     let primary = CommitRequest { keys: vec!["a".into()], start_ts: start_ts.0, commit_ts, primary: "a".into() };
     call(&local, b"a", Body::Commit(primary)).await;
@@ -121,7 +121,7 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
 
 #[tokio::test]
 async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
-    let local = local(FeedLimits::default());
+    let local = start_store(FeedLimits::default());
     let large = begin(&local, &[("a", "1")]).await;
     large.make_room().await.unwrap();
     let (start_ts, commit_ts) = (large.start_ts().0, now(&local).await.0);
@@ -139,23 +139,23 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
 
 #[tokio::test]
 async fn a_bulk_load_is_an_old_value_but_no_change() {
-    let local = local(FeedLimits::default());
+    let local = start_store(FeedLimits::default());
     let (start, mut rows) = (now(&local).await, SortedRunBuilder::default());
     rows.push(b"a", b"0");
     rows.push(b"b", b"0");
     local.client.load_in_background(rows, false).await.unwrap();
     commit(&local, &[("a", "1")]).await;
-    assert_eq!(since(&local, start).await, "a:0>1");
+    assert_eq!(changes_since(&local, start).await, "a:0>1");
 }
 
 #[tokio::test]
 async fn a_step_stays_between_the_safe_point_and_the_present() {
-    let local = local(FeedLimits::default());
+    let local = start_store(FeedLimits::default());
     let (old, safe_point) = (now(&local).await, now(&local).await);
     local.pd.set_safe_point(safe_point);
     let until = now(&local).await;
-    assert_eq!(step(&local, all_keys(old, until)).await, Err(Error::SnapshotTooOld { ts: old, safe_point }));
-    assert_eq!(step(&local, all_keys(safe_point, until)).await, Ok(String::new()));
+    assert_eq!(read_step(&local, all_keys(old, until)).await, Err(Error::SnapshotTooOld { ts: old, safe_point }));
+    assert_eq!(read_step(&local, all_keys(safe_point, until)).await, Ok(String::new()));
     let future = Timestamp::new(until.physical_ms() + 60_000, 0);
-    assert!(matches!(step(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
+    assert!(matches!(read_step(&local, all_keys(until, future)).await, Err(Error::BadTimestamp(_))));
 }

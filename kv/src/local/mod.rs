@@ -72,17 +72,17 @@ impl LocalKv {
 
     /// Like `start`, with the given client settings. A bug injected by `config.plant` is injected into the store too.
     pub fn start_with(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
-        let regions: Arc<Vec<Arc<Region>>> = Arc::new(cut(borders));
+        let regions: Arc<Vec<Arc<Region>>> = Arc::new(regions_split_at(borders));
         let clock = Arc::new(LocalClock::default());
         let spawn: Arc<dyn Spawn> = Arc::new(LocalSpawn);
         let pd = Arc::new(LocalPd::new(regions.clone(), clock.clone()));
         let store = Arc::new(LocalStore {
             regions,
             engine: MemoryEngine::new(),
-            writing: Mutex::new(()),
+            write_mutex: Mutex::new(()),
             term: AtomicU64::new(TERM.0),
-            refusing: AtomicU64::new(0),
-            proposed: AtomicU64::new(0),
+            refuse_one_in: AtomicU64::new(0),
+            proposal_count: AtomicU64::new(0),
         });
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
         let rpc = Arc::new(LocalRpc { service: service.clone() });
@@ -94,7 +94,7 @@ impl LocalKv {
     /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
     /// off.
     pub fn refuse_one_of(&self, proposals: u64) {
-        self.store.refusing.store(proposals, Ordering::SeqCst);
+        self.store.refuse_one_in.store(proposals, Ordering::SeqCst);
     }
 
     /// Moves all regions to a later term, as if another store had led them in between.
@@ -103,7 +103,7 @@ impl LocalKv {
     }
 }
 
-fn cut(borders: &[Bytes]) -> Vec<Arc<Region>> {
+fn regions_split_at(borders: &[Bytes]) -> Vec<Arc<Region>> {
     let starts = std::iter::once(Bytes::new()).chain(borders.iter().cloned());
     let ends = borders.iter().cloned().chain(std::iter::once(Bytes::new()));
     let region = |(at, (start, end))| {
@@ -120,11 +120,11 @@ fn cut(borders: &[Bytes]) -> Vec<Arc<Region>> {
 struct LocalStore {
     regions: Arc<Vec<Arc<Region>>>,
     engine: MemoryEngine,
-    writing: Mutex<()>,
+    write_mutex: Mutex<()>,
     term: AtomicU64,
     /// One in this many proposals is refused; zero means none.
-    refusing: AtomicU64,
-    proposed: AtomicU64,
+    refuse_one_in: AtomicU64,
+    proposal_count: AtomicU64,
 }
 
 impl LocalStore {
@@ -221,11 +221,12 @@ impl RegionStore for LocalStore {
 
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
         let region = self.find(target)?;
-        let (refusing, nth) = (self.refusing.load(Ordering::SeqCst), self.proposed.fetch_add(1, Ordering::SeqCst));
+        let (refusing, nth) =
+            (self.refuse_one_in.load(Ordering::SeqCst), self.proposal_count.fetch_add(1, Ordering::SeqCst));
         if refusing > 0 && nth.is_multiple_of(refusing) {
             return Err(RegionError::epoch_mismatch(&[&region]).into());
         }
-        let _writing = self.writing.lock();
+        let _writing = self.write_mutex.lock();
         apply(&self.engine, batch).map_err(|e| ProposeError::Unknown(e.to_string()))
     }
 
@@ -281,13 +282,13 @@ impl Rpc for LocalRpc {
 /// Tokio's clock.
 #[derive(Default)]
 pub struct LocalClock {
-    started: Mutex<Option<tokio::time::Instant>>,
+    started_at: Mutex<Option<tokio::time::Instant>>,
 }
 
 impl MonotonicClock for LocalClock {
     fn now(&self) -> Instant {
         let now = tokio::time::Instant::now();
-        let started = *self.started.lock().get_or_insert(now);
+        let started = *self.started_at.lock().get_or_insert(now);
         Instant(now.duration_since(started))
     }
 }
@@ -324,19 +325,19 @@ impl Spawn for LocalSpawn {
 pub struct LocalPd {
     regions: Arc<Vec<Arc<Region>>>,
     clock: Arc<LocalClock>,
-    last: AtomicU64,
+    last_ts: AtomicU64,
     next_id: AtomicU64,
-    catalog: Mutex<Catalog>,
-    published: tokio::sync::watch::Sender<u64>,
-    acknowledged: tokio::sync::Notify,
+    catalog: Mutex<CatalogLeases>,
+    published_version: tokio::sync::watch::Sender<u64>,
+    version_acked: tokio::sync::Notify,
     deadlocks: Mutex<Detector>,
     safe_point: AtomicU64,
-    services: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
+    service_safe_points: Mutex<BTreeMap<String, proto::wire::ServiceSafePoint>>,
 }
 
 #[derive(Default)]
-struct Catalog {
-    published: u64,
+struct CatalogLeases {
+    published_version: u64,
     /// For each gateway: its catalog version and the end of its lease.
     gateways: BTreeMap<u64, (u64, Timestamp)>,
 }
@@ -346,21 +347,21 @@ impl LocalPd {
         LocalPd {
             regions,
             clock,
-            last: AtomicU64::new(0),
+            last_ts: AtomicU64::new(0),
             next_id: AtomicU64::new(1000),
             catalog: Mutex::default(),
-            published: tokio::sync::watch::Sender::new(0),
-            acknowledged: tokio::sync::Notify::new(),
+            published_version: tokio::sync::watch::Sender::new(0),
+            version_acked: tokio::sync::Notify::new(),
             deadlocks: Mutex::default(),
             safe_point: AtomicU64::new(0),
-            services: Mutex::default(),
+            service_safe_points: Mutex::default(),
         }
     }
 
     fn now(&self) -> Timestamp {
         let wall = Timestamp::new(self.clock.wall_ms(), 0).0;
         let next = |last: u64| Some(wall.max(last + 1));
-        let last = self.last.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).expect("always a successor");
+        let last = self.last_ts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).expect("always a successor");
         Timestamp(wall.max(last + 1))
     }
 
@@ -444,16 +445,16 @@ impl Pd for LocalPd {
         acknowledged: u64,
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError> {
-        let mut published = self.published.subscribe();
+        let mut published = self.published_version.subscribe();
         let expires = || Timestamp::new(self.now().physical_ms() + LEASE.as_millis() as u64, 0);
         self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
-        self.acknowledged.notify_waiters();
+        self.version_acked.notify_waiters();
         let newer = published.wait_for(|&version| version > acknowledged).map(|_| ());
         futures::future::select(Box::pin(newer), self.clock.sleep(wait)).await;
         let expires = expires();
         let mut catalog = self.catalog.lock();
         catalog.gateways.insert(gateway, (acknowledged, expires));
-        Ok(CatalogLeaseResponse { published_version: catalog.published, expires_at: expires.0, change: None })
+        Ok(CatalogLeaseResponse { published_version: catalog.published_version, expires_at: expires.0, change: None })
     }
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {
@@ -469,7 +470,8 @@ impl Pd for LocalPd {
     ) -> Result<proto::wire::ServiceSafePointsResponse, PdError> {
         use proto::wire::{ServiceSafePoint, service_safe_points_request::Change};
         let (now_ms, safe_point) = (self.now().physical_ms(), self.safe_point.load(Ordering::SeqCst));
-        let (mut services, mut answer) = (self.services.lock(), proto::wire::ServiceSafePointsResponse::default());
+        let (mut services, mut answer) =
+            (self.service_safe_points.lock(), proto::wire::ServiceSafePointsResponse::default());
         services.retain(|_, point| point.expires_ms > now_ms);
         match request.change {
             None => answer.points = services.values().cloned().collect(),
@@ -502,10 +504,10 @@ impl Pd for LocalPd {
     }
 
     async fn publish_catalog(&self, version: u64, _entry: Bytes) -> Result<(), PdError> {
-        self.catalog.lock().published = version;
-        self.published.send_replace(version);
+        self.catalog.lock().published_version = version;
+        self.published_version.send_replace(version);
         loop {
-            let acknowledged = self.acknowledged.notified();
+            let acknowledged = self.version_acked.notified();
             let now = self.now();
             let behind = |&(has, expires): &(u64, Timestamp)| (has < version && expires > now).then_some(expires);
             let Some(last) = self.catalog.lock().gateways.values().filter_map(behind).max() else { return Ok(()) };

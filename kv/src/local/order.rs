@@ -13,7 +13,7 @@ fn b(s: &str) -> Bytes {
 }
 
 /// Starts a store with two regions, split at "d".
-fn local() -> LocalKv {
+fn start_store() -> LocalKv {
     LocalKv::start(&[b("d")], None)
 }
 
@@ -25,8 +25,8 @@ async fn write(client: &Client, key: &str, value: &str) -> Timestamp {
 
 /// Runs many rounds, because the bug under test only shows with many commits within one tick of PD's clock.
 #[tokio::test]
-async fn who_begins_after_many_commits_at_once_sees_them_all() {
-    let local = local();
+async fn new_txn_sees_all_prior_commits() {
+    let local = start_store();
     write(&local.client, "a", "0").await;
     for round in 0..50 {
         let mut waiting = Vec::new();
@@ -61,8 +61,8 @@ async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
 /// timestamp of "a", and the response to the 1PC.
 ///
 /// With `looked_at`, "e" is read just before the 1PC. With `exact`, the 1PC must use exactly its old timestamp.
-async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
-    let local = local();
+async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
+    let local = start_store();
     // These writes make both leaders sync `max_ts` with PD.
     write(&local.client, "a", "old").await;
     write(&local.client, "e", "old").await;
@@ -93,22 +93,22 @@ async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteRe
 
 #[tokio::test]
 async fn a_write_comes_after_a_read_that_missed_it_and_all_that_had_ended_before() {
-    let (ended, response) = overtaken(true, false).await;
+    let (ended, response) = run_overtaken_1pc(true, false).await;
     assert!(response.one_pc_commit_ts > ended.0, "{response:?}, the other one at {ended}");
     // If the 1PC may not move to a later timestamp, it falls back to two-phase commit.
-    let (_, response) = overtaken(true, true).await;
+    let (_, response) = run_overtaken_1pc(true, true).await;
     assert!(response.one_pc_commit_ts == 0 && response.errors.is_empty() && response.min_commit_ts > 0, "{response:?}");
 }
 
 #[tokio::test]
 async fn a_write_that_nobody_has_missed_keeps_its_timestamp() {
-    let (ended, response) = overtaken(false, true).await;
+    let (ended, response) = run_overtaken_1pc(false, true).await;
     assert!(response.one_pc_commit_ts != 0 && response.one_pc_commit_ts < ended.0, "{response:?}");
 }
 
 #[tokio::test]
 async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
-    let local = local();
+    let local = start_store();
     write(&local.client, "e", "old").await;
     let (writer, locker) = (local.client.begin().await.unwrap(), local.client.timestamp().await.unwrap());
     let rows = async |txn: &crate::Txn| {
@@ -137,7 +137,7 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
 
 #[tokio::test]
 async fn tickets_reach_one_leader_and_end_with_their_version() {
-    let local = local();
+    let local = start_store();
     let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
     let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
     // Sequence values given to the leader of an earlier term are ignored, because it may have handed them out.

@@ -12,7 +12,7 @@ fn b(s: &str) -> Bytes {
 }
 
 /// Starts a store with three regions, split at "d" and "m".
-fn local() -> LocalKv {
+fn start_store() -> LocalKv {
     LocalKv::start(&[b("d"), b("m")], None)
 }
 
@@ -42,13 +42,13 @@ async fn commit(txn: &Txn) -> Result<(), Error> {
     txn.commit(CommitOptions::default()).await.map(|_| ())
 }
 
-fn some(value: &str) -> Vec<Option<String>> {
+fn single_value(value: &str) -> Vec<Option<String>> {
     vec![Some(value.into())]
 }
 
 /// Runs forty concurrent increments of one row; half of them also increment a row in another region. Returns their
 /// results.
-async fn increments(local: &LocalKv) -> Vec<Result<(), Error>> {
+async fn run_increments(local: &LocalKv) -> Vec<Result<(), Error>> {
     write(&local.client, &[("a", "0"), ("z", "0")]).await;
     let increment = |at: u64| {
         let client = local.client.clone();
@@ -67,7 +67,7 @@ async fn increments(local: &LocalKv) -> Vec<Result<(), Error>> {
 }
 
 async fn assert_all_increments(local: &LocalKv) {
-    for done in increments(local).await {
+    for done in run_increments(local).await {
         assert_eq!(done, Ok(()), "nobody meets a conflict");
     }
     assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(b("40")));
@@ -76,28 +76,28 @@ async fn assert_all_increments(local: &LocalKv) {
 
 #[tokio::test]
 async fn increments_of_one_row_wait_for_each_other_and_none_is_lost() {
-    assert_all_increments(&local()).await;
+    assert_all_increments(&start_store()).await;
 }
 
 #[tokio::test]
 async fn rows_stay_locked_while_a_refused_commit_comes_again() {
-    let local = local();
+    let local = start_store();
     local.refuse_one_of(5);
     assert_all_increments(&local).await;
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
-async fn rows_of_a_refused_commit_given_up_is_found() {
+async fn detects_early_lock_release() {
     let plant = crate::planted::PlantedSlot::of(crate::planted::Planted::UnlockRefusedCommit);
     let local = LocalKv::start_with(&[b("d"), b("m")], None, ClientConfig { plant, ..ClientConfig::default() });
     local.refuse_one_of(5);
-    assert!(increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
+    assert!(run_increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
 }
 
 #[tokio::test]
 async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "1")]).await;
     let txn = local.client.begin().await.unwrap();
     write(&local.client, &[("a", "2")]).await;
@@ -109,14 +109,14 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
     assert!(matches!(commit(&other).await, Err(Error::Conflict { .. })));
     write(&local.client, &[("none", "there")]).await;
     txn.put(b("a"), b("4")).unwrap();
-    assert_eq!(update(&txn, &["a"]).await, Ok(some("4")), "its own write");
+    assert_eq!(update(&txn, &["a"]).await, Ok(single_value("4")), "its own write");
     commit(&txn).await.unwrap();
     write(&local.client, &[("a", "5")]).await;
 }
 
 #[tokio::test]
 async fn nowait_skip_and_a_time_limit() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("b", "2")]).await;
     let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     update(&first, &["a"]).await.unwrap();
@@ -131,28 +131,28 @@ async fn nowait_skip_and_a_time_limit() {
     let key_share = RowLock { on_locked: OnLocked::Refuse, ..lock(RowLockMode::KeyShare) };
     assert!(second.lock_rows(&keys[..1], &key_share).await.is_err(), "UPDATE excludes even KEY SHARE");
     first.rollback();
-    assert_eq!(update(&second, &["a"]).await, Ok(some("1")));
+    assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
 #[tokio::test]
 async fn a_savepoint_gives_up_what_was_locked_since() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     update(&first, &["a"]).await.unwrap();
     let savepoint = first.savepoint();
     update(&first, &["e"]).await.unwrap();
     first.roll_back_to(&savepoint).await.unwrap();
-    assert_eq!(update(&second, &["e"]).await, Ok(some("2")));
+    assert_eq!(update(&second, &["e"]).await, Ok(single_value("2")));
     let mut waiting = Box::pin(update(&second, &["a"]));
     assert!(waiting.as_mut().now_or_never().is_none());
     first.rollback();
-    assert_eq!(waiting.await, Ok(some("1")));
+    assert_eq!(waiting.await, Ok(single_value("1")));
 }
 
 #[tokio::test]
-async fn the_youngest_of_a_deadlock_gives_way() {
-    let local = local();
+async fn deadlock_aborts_youngest_txn() {
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("z", "2")]).await;
     let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     update(&first, &["a"]).await.unwrap();
@@ -163,29 +163,29 @@ async fn the_youngest_of_a_deadlock_gives_way() {
         failed
     };
     let (older, younger) = futures::join!(update(&first, &["z"]), crossed);
-    assert_eq!(older, Ok(some("2")));
+    assert_eq!(older, Ok(single_value("2")));
     let Err(Error::Deadlock(deadlock)) = younger else { panic!("{younger:?}") };
     assert_eq!((deadlock.victim, deadlock.cycle.len()), (second.start_ts(), 2));
     assert_eq!(deadlock.cycle[0].label, b("a test"));
 }
 
 /// Sends a request for the first region directly to the service.
-fn to_the_store(local: &LocalKv, body: wire::kv_request::Body) -> impl Future<Output = Reply> {
+fn call_store(local: &LocalKv, body: wire::kv_request::Body) -> impl Future<Output = Reply> {
     let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
     let header = Some(wire::RequestHeader { region_id: 2, epoch, deadline_ms: 5_000, ..Default::default() });
     local.service.call(KvRequest { header, body: Some(body) })
 }
 
 /// Builds a request of `owner` to lock `key` FOR UPDATE.
-fn asked_for(key: &str, owner: Timestamp) -> wire::kv_request::Body {
+fn lock_request(key: &str, owner: Timestamp) -> wire::kv_request::Body {
     let (keys, mode) = (vec![b(key)], RowLockMode::Update as i32);
     let request = wire::LockRowsRequest { keys, start_ts: owner.0, mode, ttl_ms: 60_000, ..Default::default() };
     wire::kv_request::Body::LockRows(request)
 }
 
 #[tokio::test]
-async fn a_place_that_nobody_asks_from_any_more_hides_no_deadlock() {
-    let local = local();
+async fn stale_waiter_hides_no_deadlock() {
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("c", "2"), ("b", "3"), ("e", "4")]).await;
     let begin = async || local.client.begin().await.unwrap();
     let (first, second, third) = (begin().await, begin().await, begin().await);
@@ -193,21 +193,21 @@ async fn a_place_that_nobody_asks_from_any_more_hides_no_deadlock() {
     update(&second, &["c"]).await.unwrap();
     update(&third, &["b", "e"]).await.unwrap();
     // Leave an abandoned entry in the lock queue, as a waiter does at the old leader after a leader change.
-    assert!(to_the_store(&local, asked_for("c", third.start_ts())).now_or_never().is_none());
+    assert!(call_store(&local, lock_request("c", third.start_ts())).now_or_never().is_none());
     let crossed = async {
         let failed = update(&third, &["a"]).await;
         third.rollback();
         failed
     };
     let (older, also, youngest) = futures::join!(update(&first, &["b"]), update(&second, &["e"]), crossed);
-    assert_eq!((older, also), (Ok(some("3")), Ok(some("4"))));
+    assert_eq!((older, also), (Ok(single_value("3")), Ok(single_value("4"))));
     let Err(Error::Deadlock(deadlock)) = youngest else { panic!("{youngest:?}") };
     assert_eq!(deadlock.cycle[0].key, "a");
 }
 
 #[tokio::test]
 async fn locks_without_a_write_are_proven_at_commit() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let share = |txn: Txn| async move { txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
     let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
@@ -221,9 +221,9 @@ async fn locks_without_a_write_are_proven_at_commit() {
     for writes in [false, true] {
         let third = local.client.begin().await.unwrap();
         share(third.clone()).await.unwrap();
-        local.client.release_rows(third.start_ts(), [(STORE, vec![b("a")])]);
+        local.client.release_rows_in_background(third.start_ts(), [(STORE, vec![b("a")])]);
         let other = local.client.begin().await.unwrap();
-        assert_eq!(update(&other, &["a"]).await, Ok(some("2")));
+        assert_eq!(update(&other, &["a"]).await, Ok(single_value("2")));
         other.rollback();
         if writes {
             third.put(b("e"), b("4")).unwrap();
@@ -236,8 +236,8 @@ async fn locks_without_a_write_are_proven_at_commit() {
 /// An `Rpc` that holds back the responses to row lock checks.
 struct GatedRpc {
     service: Service,
-    proven: Notify,
-    closed: Semaphore,
+    check_reached: Notify,
+    gate: Semaphore,
 }
 
 #[async_trait]
@@ -248,9 +248,9 @@ impl Rpc for GatedRpc {
             matches!(&request.body, Some(wire::kv_request::Body::RowLocks(row_locks)) if row_locks.action == check);
         let reply = self.service.call(request).await;
         if asks {
-            self.proven.notify_one();
+            self.check_reached.notify_one();
             // The test lets the response through by closing the semaphore, so an error is expected.
-            let _ = self.closed.acquire().await;
+            let _ = self.gate.acquire().await;
         }
         Ok(reply)
     }
@@ -262,22 +262,25 @@ impl Rpc for GatedRpc {
 
 /// A transaction locks row "a" and writes "e". It loses the lock right after the check at commit, and another
 /// transaction takes it. Returns the value of "e" that the new owner sees.
-async fn seen_by_the_next_owner(plant: PlantedSlot) -> Option<Bytes> {
+async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
     let config = ClientConfig { plant, ..ClientConfig::default() };
     let local = LocalKv::start_with(&[b("d"), b("m")], None, config.clone());
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
-    let gate =
-        Arc::new(GatedRpc { service: local.service.clone(), proven: Notify::new(), closed: Semaphore::const_new(0) });
+    let gate = Arc::new(GatedRpc {
+        service: local.service.clone(),
+        check_reached: Notify::new(),
+        gate: Semaphore::const_new(0),
+    });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
     txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
     txn.put(b("e"), b("3")).unwrap();
     let next = async {
-        gate.proven.notified().await;
-        local.client.release_rows(txn.start_ts(), [(STORE, vec![b("a")])]);
+        gate.check_reached.notified().await;
+        local.client.release_rows_in_background(txn.start_ts(), [(STORE, vec![b("a")])]);
         let next = local.client.begin().await.unwrap();
         update(&next, &["a"]).await.unwrap();
-        gate.closed.close();
+        gate.gate.close();
         next.get(b"e").await.unwrap()
     };
     let (committed, seen) = futures::join!(commit(&txn), next);
@@ -287,19 +290,19 @@ async fn seen_by_the_next_owner(plant: PlantedSlot) -> Option<Bytes> {
 
 #[tokio::test]
 async fn the_next_owner_of_a_row_lock_sees_what_was_written_under_it() {
-    assert_eq!(seen_by_the_next_owner(PlantedSlot::default()).await, Some(b("3")));
+    assert_eq!(run_lost_lock_scenario(PlantedSlot::default()).await, Some(b("3")));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn proving_row_locks_before_the_commit_timestamp_is_found() {
     let plant = PlantedSlot::of(crate::planted::Planted::CheckLocksBeforeTimestamp);
-    assert_eq!(seen_by_the_next_owner(plant).await, Some(b("2")));
+    assert_eq!(run_lost_lock_scenario(plant).await, Some(b("2")));
 }
 
 #[tokio::test]
 async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
-    let local = local();
+    let local = start_store();
     let config = ClientConfig { lock_ttl: Duration::from_millis(60), ..ClientConfig::default() };
     let rpc = Arc::new(LocalRpc { service: local.service.clone() });
     let (pd, clock, spawn) = (local.pd.clone(), local.clock.clone(), local.spawn.clone());
@@ -311,12 +314,12 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     assert!(waited.is_err(), "it is still locked after many times its time to live");
     // Stop the keep-alives, as if the transaction's node had died.
     drop(first);
-    assert_eq!(update(&second, &["a"]).await, Ok(some("1")));
+    assert_eq!(update(&second, &["a"]).await, Ok(single_value("1")));
 }
 
 #[tokio::test]
-async fn who_stops_waiting_leaves_nothing_behind() {
-    let local = local();
+async fn cancelled_wait_leaves_no_lock() {
+    let local = start_store();
     write(&local.client, &[("a", "1")]).await;
     let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     update(&first, &["a"]).await.unwrap();
@@ -328,17 +331,17 @@ async fn who_stops_waiting_leaves_nothing_behind() {
     first.put(b("a"), b("2")).unwrap();
     commit(&first).await.unwrap();
     let third = local.client.begin().await.unwrap();
-    assert_eq!(update(&third, &["a"]).await, Ok(some("2")));
+    assert_eq!(update(&third, &["a"]).await, Ok(single_value("2")));
 }
 
 /// Prewrites "a" without taking its row lock, then requests that row lock for another transaction. Returns the
 /// response. If `committed`, the prewrite is committed while the request waits.
-async fn met_on_a_written_row(committed: bool) -> wire::LockRowsResponse {
+async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
     use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "old")]).await;
     let call = async |body| {
-        let reply = to_the_store(&local, body).await;
+        let reply = call_store(&local, body).await;
         assert_eq!(reply.response.region_error, None);
         reply.response.body.unwrap()
     };
@@ -358,20 +361,20 @@ async fn met_on_a_written_row(committed: bool) -> wire::LockRowsResponse {
             call(Body::Commit(commit)).await;
         }
     };
-    match futures::join!(call(asked_for("a", waiter)), commit).0 {
+    match futures::join!(call(lock_request("a", waiter)), commit).0 {
         kv_response::Body::LockRows(response) => response,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn who_meets_a_commit_under_way_waits_for_it_at_the_store() {
-    let response = met_on_a_written_row(true).await;
+async fn row_lock_waits_for_commit() {
+    let response = lock_prewritten_row(true).await;
     assert_eq!(response.rows[0].value, "new", "{response:?}");
 }
 
 #[tokio::test]
-async fn who_meets_a_lock_that_stays_is_told() {
-    let response = met_on_a_written_row(false).await;
+async fn row_lock_reports_stuck_lock() {
+    let response = lock_prewritten_row(false).await;
     assert!(matches!(response.error.unwrap().kind, Some(wire::key_error::Kind::Locked(_))));
 }

@@ -10,7 +10,7 @@ fn b(s: &str) -> Bytes {
 }
 
 /// Starts a store with three regions, split at "d" and "m".
-fn local() -> LocalKv {
+fn start_store() -> LocalKv {
     LocalKv::start(&[b("d"), b("m")], None)
 }
 
@@ -39,14 +39,14 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
 
 /// Reads `keys` in a new transaction and commits it. An open transaction that writes one of the keys must then come
 /// after this reader in the serial order.
-async fn witness(local: &LocalKv, keys: &[&str]) {
+async fn commit_reader(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
     commit(&txn).await.unwrap();
 }
 
 /// Returns a transaction that has read "a" and writes `keys`, after another one has changed "a".
-async fn outdated(local: &LocalKv, keys: &[&str]) -> Txn {
+async fn txn_with_stale_read(local: &LocalKv, keys: &[&str]) -> Txn {
     let txn = begin(local).await;
     txn.get(b"a").await.unwrap();
     keys.iter().for_each(|key| txn.put(b(key), b("late")).unwrap());
@@ -59,10 +59,10 @@ fn conflict(key: &str) -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn of_a_write_skew_one_commits() {
+async fn write_skew_commits_only_one() {
     // Three cases: both keys in one region, in two regions, and in two regions with extra writes in a third.
     for (one, two, more) in [("a", "b", None), ("a", "e", None), ("a", "e", Some("z"))] {
-        let local = local();
+        let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
         let (first, second) = (begin(&local).await, begin(&local).await);
         first.get(two.as_bytes()).await.unwrap();
@@ -81,8 +81,8 @@ async fn of_a_write_skew_one_commits() {
 }
 
 #[tokio::test]
-async fn what_was_not_there_was_read_as_well() {
-    let local = local();
+async fn absent_keys_count_as_reads() {
+    let local = start_store();
     write(&local.client, &[("a1", "1"), ("e1", "1")]).await;
     let keys = begin(&local).await;
     assert_eq!(keys.get_many(&[b("a2"), b("z")]).await.unwrap(), [None, None]);
@@ -94,7 +94,7 @@ async fn what_was_not_there_was_read_as_well() {
     assert_eq!(count(&elsewhere, "a", "a2").await + count(&elsewhere, "b", "").await, 2);
     elsewhere.put(b("sum3"), b("2")).unwrap();
     write(&local.client, &[("a2", "new")]).await;
-    witness(&local, &["sum", "sum2", "sum3"]).await;
+    commit_reader(&local, &["sum", "sum2", "sum3"]).await;
     assert_eq!(commit(&keys).await, conflict("a2"));
     assert_eq!(commit(&range).await, conflict("a2"));
     assert_eq!(commit(&elsewhere).await, Ok(()));
@@ -102,7 +102,7 @@ async fn what_was_not_there_was_read_as_well() {
 
 #[tokio::test]
 async fn rows_that_were_locked_and_let_go_were_read() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("b", "1")]).await;
     let lock = RowLock { mode: RowLockMode::Update, on_locked: Default::default(), absent: false, label: b("") };
     for savepoint in [true, false] {
@@ -119,7 +119,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         while commit_put(&local, key).await.is_err() {
             tokio::task::yield_now().await;
         }
-        witness(&local, &["d"]).await;
+        commit_reader(&local, &["d"]).await;
         assert_eq!(commit(&txn).await, conflict(key));
     }
 }
@@ -132,8 +132,8 @@ async fn commit_put(local: &LocalKv, key: &str) -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn only_a_real_conflict_is_one() {
-    let local = local();
+async fn no_false_conflicts() {
+    let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "1"), ("z", "1")]).await;
     // A read-only transaction always commits.
     let reader = begin(&local).await;
@@ -158,7 +158,7 @@ async fn only_a_real_conflict_is_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn later_reads_of_others_are_no_conflict() {
-    let local = local();
+    let local = start_store();
     write(&local.client, &[("a", "0"), ("e", "0"), ("z", "0")]).await;
     let stop = Arc::new(AtomicBool::new(false));
     let (client, stopped) = (local.client.clone(), stop.clone());
@@ -188,7 +188,7 @@ async fn later_reads_of_others_are_no_conflict() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_at_the_same_time_exactly_one_commits() {
     for (one, two, more) in [("a", "b", false), ("a", "e", false), ("a", "e", true)] {
-        let local = local();
+        let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
         for round in 0..150 {
             let (first, second) = (begin(&local).await, begin(&local).await);
@@ -214,9 +214,9 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
 async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_it() {
     // The writes are in the region of the read, in another region, or in two regions.
     for keys in [&["b"][..], &["e"], &["e", "z"]] {
-        let (local, key) = (local(), keys[0]);
+        let (local, key) = (start_store(), keys[0]);
         let (older, older_writer) = (begin(&local).await, begin(&local).await);
-        let txn = outdated(&local, keys).await;
+        let txn = txn_with_stale_read(&local, keys).await;
         let between = begin(&local).await;
         local.elect_again();
         assert_eq!(commit(&txn).await, Ok(()));
@@ -232,23 +232,23 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
 
 #[tokio::test]
 async fn the_first_of_several_changes_decides_the_position() {
-    let local = local();
-    let txn = outdated(&local, &["e"]).await;
+    let local = start_store();
+    let txn = txn_with_stale_read(&local, &["e"]).await;
     txn.get_many(&[b("0"), b("z")]).await.unwrap();
-    witness(&local, &["e"]).await;
+    commit_reader(&local, &["e"]).await;
     write(&local.client, &[("0", "1"), ("a", "newer"), ("z", "1")]).await;
     assert_eq!(commit(&txn).await, conflict("a"));
 }
 
 #[tokio::test]
 async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snapshot() {
-    let local = local();
-    let txn = outdated(&local, &["e"]).await;
+    let local = start_store();
+    let txn = txn_with_stale_read(&local, &["e"]).await;
     write(&local.client, &[("z", "1")]).await;
     assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(b("1"))));
     assert_eq!(commit(&txn).await, conflict("z"));
 
-    let (txn, reader) = (outdated(&local, &["e"]).await, begin(&local).await);
+    let (txn, reader) = (txn_with_stale_read(&local, &["e"]).await, begin(&local).await);
     assert!(reader.make_snapshot_safe());
     assert_eq!(commit(&txn).await, conflict("a"));
 }
@@ -256,10 +256,10 @@ async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snap
 #[tokio::test]
 async fn a_spilled_transaction_is_reordered_by_its_ranges() {
     for (read, outcome) in [("f", conflict("a")), ("g", Ok(()))] {
-        let local = local();
-        let txn = outdated(&local, &["e", "f"]).await;
+        let local = start_store();
+        let txn = txn_with_stale_read(&local, &["e", "f"]).await;
         txn.spill().await.unwrap();
-        witness(&local, &[read]).await;
+        commit_reader(&local, &[read]).await;
         assert_eq!(commit(&txn).await, outcome);
     }
 }

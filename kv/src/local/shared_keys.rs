@@ -72,7 +72,7 @@ async fn add_children(client: &Client, count: usize) -> Txn {
 }
 
 async fn lose_lock(txn: &Txn) {
-    txn.client().rows_released(txn.start_ts(), [(STORE, vec![PARENT])].into()).await;
+    txn.client().release_rows_and_wait(txn.start_ts(), [(STORE, vec![PARENT])].into()).await;
 }
 
 #[tokio::test]

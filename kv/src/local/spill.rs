@@ -10,7 +10,7 @@ type Rows = BTreeMap<Bytes, Bytes>;
 
 /// Starts a store with three regions, split at the keys "3" and "6". Its client spills (sends its buffered writes to
 /// the store) after only a few writes.
-fn local() -> LocalKv {
+fn start_store() -> LocalKv {
     let config = ClientConfig {
         spill_bytes: 400,
         spill_rows: 4,
@@ -28,7 +28,7 @@ fn value(n: u64) -> Bytes {
     Bytes::from(format!("value {n}"))
 }
 
-async fn scanned(txn: &Txn, reverse: bool) -> Rows {
+async fn scan_rows(txn: &Txn, reverse: bool) -> Rows {
     let mut scan = txn.scan(ScanOptions { reverse, page_bytes: 20, ..ScanOptions::default() });
     let mut rows = Rows::new();
     while let Some(page) = scan.next_page().await.unwrap() {
@@ -37,12 +37,12 @@ async fn scanned(txn: &Txn, reverse: bool) -> Rows {
     rows
 }
 
-async fn all(client: &Client) -> Rows {
-    scanned(&client.begin().await.unwrap(), false).await
+async fn committed_rows(client: &Client) -> Rows {
+    scan_rows(&client.begin().await.unwrap(), false).await
 }
 
 /// Returns a pseudo-random number less than `below` (splitmix64).
-fn next(seed: &mut u64, below: u64) -> u64 {
+fn random_below(seed: &mut u64, below: u64) -> u64 {
     *seed = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let z = (*seed ^ (*seed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     (z ^ (z >> 27)) % below
@@ -51,12 +51,12 @@ fn next(seed: &mut u64, below: u64) -> u64 {
 /// Runs a random transaction with savepoints, and compares it with a map. The seed also decides how it ends.
 async fn run(local: &LocalKv, mut seed: u64) {
     let txn = local.client.begin().await.unwrap();
-    let stored = scanned(&txn, false).await;
+    let stored = scan_rows(&txn, false).await;
     let mut model = stored.clone();
     let mut places: Vec<(Savepoint, Rows)> = Vec::new();
     for step in 0..60 {
-        let at = key(next(&mut seed, 10));
-        match next(&mut seed, 12) {
+        let at = key(random_below(&mut seed, 10));
+        match random_below(&mut seed, 12) {
             0..=3 => {
                 txn.put(at.clone(), value(step)).unwrap();
                 model.insert(at, value(step));
@@ -71,16 +71,16 @@ async fn run(local: &LocalKv, mut seed: u64) {
             }
             6 => places.push((txn.savepoint(), model.clone())),
             7 => {
-                let keep = next(&mut seed, places.len() as u64 + 1) as usize;
+                let keep = random_below(&mut seed, places.len() as u64 + 1) as usize;
                 places.truncate(keep);
             }
             8 if !places.is_empty() => {
-                let to = next(&mut seed, places.len() as u64) as usize;
+                let to = random_below(&mut seed, places.len() as u64) as usize;
                 places.truncate(to + 1);
                 txn.roll_back_to(&places[to].0).await.unwrap();
                 model = places[to].1.clone();
             }
-            9 => assert_eq!(scanned(&txn, next(&mut seed, 2) == 0).await, model),
+            9 => assert_eq!(scan_rows(&txn, random_below(&mut seed, 2) == 0).await, model),
             10 => assert_eq!(txn.get(&at).await.unwrap().as_ref(), model.get(&at)),
             11 => {
                 let many: Vec<Bytes> = (0..10).map(key).collect();
@@ -90,44 +90,44 @@ async fn run(local: &LocalKv, mut seed: u64) {
             _ => {}
         }
         txn.make_room().await.unwrap();
-        assert_eq!(all(&local.client).await, stored, "nobody else sees any of it");
+        assert_eq!(committed_rows(&local.client).await, stored, "nobody else sees any of it");
     }
-    match next(&mut seed, 3) {
+    match random_below(&mut seed, 3) {
         0 => txn.rollback(),
         1 => drop(txn),
         _ => {
             txn.commit(CommitOptions::default()).await.unwrap();
-            assert_eq!(all(&local.client).await, model);
+            assert_eq!(committed_rows(&local.client).await, model);
             return;
         }
     }
     drop(places);
-    assert_eq!(all(&local.client).await, stored);
+    assert_eq!(committed_rows(&local.client).await, stored);
 }
 
 #[tokio::test]
-async fn what_is_spilled_is_as_if_it_were_in_memory() {
-    let local = local();
+async fn spill_matches_model() {
+    let local = start_store();
     for seed in 0..150 {
         run(&local, seed).await;
     }
 }
 
 /// Starts a client that begins a background spill after every second write.
-fn flushing() -> LocalKv {
+fn start_background_spiller() -> LocalKv {
     LocalKv::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
 }
 
 #[tokio::test]
-async fn a_part_in_the_background_is_as_if_it_were_in_memory() {
+async fn background_spill_matches_model() {
     for seed in 0..150 {
-        run(&flushing(), seed).await;
+        run(&start_background_spiller(), seed).await;
     }
 }
 
 #[tokio::test]
 async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
-    let local = flushing();
+    let local = start_background_spiller();
     for outcome in [Ok(()), Err(Error::AlreadyExists { key: key(0) })] {
         let txn = local.client.begin().await.unwrap();
         (0..2).for_each(|n| txn.insert(key(n), value(n)).unwrap());
@@ -139,54 +139,54 @@ async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
 
 #[tokio::test]
 async fn a_statement_does_not_see_what_it_writes() {
-    let local = local();
+    let local = start_store();
     let txn = local.client.begin().await.unwrap();
     (0..10).for_each(|n| txn.put(key(n), value(n)).unwrap());
     let reading = txn.as_statement();
-    let before = scanned(&reading, false).await;
+    let before = scan_rows(&reading, false).await;
     let mut early = reading.scan(ScanOptions { page_bytes: 1, ..ScanOptions::default() });
     let first = early.next_page().await.unwrap().unwrap().rows;
     for n in 0..20 {
         txn.put(key(n % 10), value(100 + n)).unwrap();
-        assert_eq!(scanned(&reading, false).await, before);
+        assert_eq!(scan_rows(&reading, false).await, before);
         txn.make_room().await.unwrap();
         assert_eq!(reading.get_alone(&key(n % 10)).await.unwrap(), Some(value(n % 10)));
     }
-    assert_eq!(scanned(&reading, true).await, before);
+    assert_eq!(scan_rows(&reading, true).await, before);
     assert_eq!(reading.get(&key(7)).await.unwrap(), Some(value(7)));
     let mut rest: Rows = first.into_iter().collect();
     while let Some(page) = early.next_page().await.unwrap() {
         rest.extend(page.rows);
     }
     assert_eq!(rest, before);
-    let after = scanned(&txn, false).await;
+    let after = scan_rows(&txn, false).await;
     assert_eq!(after.get(&key(9)), Some(&value(119)));
     txn.commit(CommitOptions::default()).await.unwrap();
-    assert_eq!(all(&local.client).await, after);
+    assert_eq!(committed_rows(&local.client).await, after);
 }
 
 #[tokio::test]
-async fn readers_go_past_and_the_commit_comes_behind_them() {
-    let local = local();
+async fn readers_bypass_and_push_commit() {
+    let local = start_store();
     let large = local.client.begin().await.unwrap();
     (0..10).for_each(|n| large.put(key(n), value(n)).unwrap());
     large.make_room().await.unwrap();
     let began = local.clock.now();
     let reader = local.client.begin().await.unwrap();
-    assert_eq!(scanned(&reader, false).await, Rows::new());
+    assert_eq!(scan_rows(&reader, false).await, Rows::new());
     assert_eq!(local.client.get_latest(&key(4)).await.unwrap(), None);
     assert!(local.clock.now().since(began) < Duration::from_millis(100), "nobody waits");
     // Heartbeats keep the transaction alive long after its first lock's TTL.
     local.clock.sleep(Duration::from_millis(600)).await;
     let committed = large.commit(CommitOptions::default()).await.unwrap();
     assert!(committed > reader.start_ts());
-    assert_eq!(scanned(&reader, false).await, Rows::new());
-    assert_eq!(all(&local.client).await.len(), 10);
+    assert_eq!(scan_rows(&reader, false).await, Rows::new());
+    assert_eq!(committed_rows(&local.client).await.len(), 10);
 }
 
 #[tokio::test]
 async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
-    let local = local();
+    let local = start_store();
     let first = local.client.begin().await.unwrap();
     first.put(key(5), value(5)).unwrap();
     first.commit(CommitOptions::default()).await.unwrap();
@@ -212,8 +212,8 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_spilled_lock_is_called_and_circles_are_found() {
-    let local = local();
+async fn spill_lock_wakeup_and_deadlock() {
+    let local = start_store();
     let lock = |on_locked| RowLock { mode: RowLockMode::Update, on_locked, absent: true, label: Bytes::new() };
     let large = local.client.begin().await.unwrap();
     (0..8).for_each(|n| large.put(key(n), value(n)).unwrap());
@@ -247,8 +247,8 @@ async fn who_waits_for_a_spilled_lock_is_called_and_circles_are_found() {
 }
 
 #[tokio::test]
-async fn many_row_locks_are_written_down() {
-    let local = local();
+async fn many_row_locks_are_spilled() {
+    let local = start_store();
     let rows: Vec<Bytes> = (0..10).map(key).collect();
     let filling = local.client.begin().await.unwrap();
     rows.iter().for_each(|key| filling.put(key.clone(), value(1)).unwrap());
@@ -267,7 +267,7 @@ async fn many_row_locks_are_written_down() {
     txn.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::Refuse)).await.unwrap();
     txn.put(key(1), value(2)).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
-    assert_eq!(all(&local.client).await.get(&key(1)), Some(&value(2)));
+    assert_eq!(committed_rows(&local.client).await.get(&key(1)), Some(&value(2)));
     let shared = local.client.begin().await.unwrap();
     shared.lock_rows(&rows, &lock(RowLockMode::Share, OnLocked::Wait)).await.unwrap();
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
@@ -278,14 +278,14 @@ async fn many_row_locks_are_written_down() {
 }
 
 /// Returns a new transaction that has locked `keys` with NOWAIT, or the error.
-async fn locker(local: &LocalKv, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
+async fn lock_in_new_txn(local: &LocalKv, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
     let txn = local.client.begin().await.unwrap();
     let lock = RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
     txn.lock_rows(keys, &lock).await.map(|_| txn)
 }
 
 /// Starts a store with the rows 0 to 9, and a lock TTL that outlasts the test.
-async fn ten_rows() -> LocalKv {
+async fn start_with_ten_rows() -> LocalKv {
     let config = ClientConfig { spill_rows: 4, lock_ttl: Duration::from_secs(60), ..ClientConfig::default() };
     let local = LocalKv::start_with(&[], None, config);
     let filling = local.client.begin().await.unwrap();
@@ -296,14 +296,17 @@ async fn ten_rows() -> LocalKv {
 
 #[tokio::test]
 async fn many_shared_locks_keep_their_mode_and_their_rows() {
-    let local = ten_rows().await;
-    let large = locker(&local, &[0, 1, 2, 3, 5, 6].map(key), RowLockMode::KeyShare).await.unwrap();
+    let local = start_with_ten_rows().await;
+    let large = lock_in_new_txn(&local, &[0, 1, 2, 3, 5, 6].map(key), RowLockMode::KeyShare).await.unwrap();
     assert_eq!(local.client.row_locks().await.unwrap().len(), 1);
-    assert_eq!(locker(&local, &[key(1)], RowLockMode::Update).await.err(), Some(Error::RowLocked { key: key(1) }));
-    let updater = locker(&local, &[key(2)], RowLockMode::NoKeyWrite).await.unwrap();
+    assert_eq!(
+        lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.err(),
+        Some(Error::RowLocked { key: key(1) })
+    );
+    let updater = lock_in_new_txn(&local, &[key(2)], RowLockMode::NoKeyWrite).await.unwrap();
     updater.put(key(2), value(20)).unwrap();
     updater.commit(CommitOptions::default()).await.unwrap();
-    let other = locker(&local, &[key(4)], RowLockMode::Update).await.unwrap();
+    let other = lock_in_new_txn(&local, &[key(4)], RowLockMode::Update).await.unwrap();
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
     let younger = async {
         assert!(matches!(other.lock_rows(&[key(5)], &lock).await, Err(Error::Deadlock(_))));
@@ -311,14 +314,14 @@ async fn many_shared_locks_keep_their_mode_and_their_rows() {
     };
     futures::future::join(large.lock_rows(&[key(4), key(5)], &lock), younger).await.0.unwrap();
     large.commit(CommitOptions::default()).await.unwrap();
-    locker(&local, &[key(1)], RowLockMode::Update).await.unwrap();
+    lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
-    let local = ten_rows().await;
-    let sharer = locker(&local, &[key(1)], RowLockMode::KeyShare).await.unwrap();
-    let large = locker(&local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
+    let local = start_with_ten_rows().await;
+    let sharer = lock_in_new_txn(&local, &[key(1)], RowLockMode::KeyShare).await.unwrap();
+    let large = lock_in_new_txn(&local, &[key(1)], RowLockMode::NoKeyWrite).await.unwrap();
     large.put(key(1), value(10)).unwrap();
     large.spill().await.unwrap();
     let lock = RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
@@ -330,17 +333,17 @@ async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
 /// An `Rpc` that holds back every commit request until the test lets it through.
 struct GatedRpc {
     service: Service,
-    reached: Notify,
-    closed: Semaphore,
+    commit_reached: Notify,
+    gate: Semaphore,
 }
 
 #[async_trait]
 impl Rpc for GatedRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if matches!(request.body, Some(Body::Commit(_))) {
-            self.reached.notify_one();
+            self.commit_reached.notify_one();
             // The test lets the request through by closing the semaphore, so an error is expected.
-            let _ = self.closed.acquire().await;
+            let _ = self.gate.acquire().await;
         }
         Ok(self.service.call(request).await)
     }
@@ -362,28 +365,31 @@ async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
     write_all(&long).await;
     let savepoint = txn.savepoint();
     write_all(&short).await;
-    assert!(scanned(&txn, false).await.values().eq([&short; 10]));
+    assert!(scan_rows(&txn, false).await.values().eq([&short; 10]));
     txn.roll_back_to(&savepoint).await.unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
-    assert!(all(&local.client).await.values().eq([&long; 10]));
+    assert!(committed_rows(&local.client).await.values().eq([&long; 10]));
 }
 
 /// Pauses a large transaction after it has taken its commit timestamp, but before it commits its primary. Reads its key
 /// during that pause, and again at the same snapshot after the commit. Returns both values.
-async fn seen_around_a_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
+async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
     let local = LocalKv::start_with(&[], None, config.clone());
-    let gate =
-        Arc::new(GatedRpc { service: local.service.clone(), reached: Notify::new(), closed: Semaphore::const_new(0) });
+    let gate = Arc::new(GatedRpc {
+        service: local.service.clone(),
+        commit_reached: Notify::new(),
+        gate: Semaphore::const_new(0),
+    });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
     txn.put(key(1), value(1)).unwrap();
     txn.make_room().await.unwrap();
     let reading = async {
-        gate.reached.notified().await;
+        gate.commit_reached.notified().await;
         let reader = local.client.begin().await.unwrap();
         let before = reader.get(&key(1)).await.unwrap();
-        gate.closed.close();
+        gate.gate.close();
         (reader, before)
     };
     let (committed, (reader, before)) = futures::future::join(txn.commit(CommitOptions::default()), reading).await;
@@ -393,13 +399,13 @@ async fn seen_around_a_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
 }
 
 #[tokio::test]
-async fn who_passes_a_spilled_lock_does_not_see_its_transaction_later() {
-    assert_eq!(seen_around_a_commit(PlantedSlot::default()).await, [None, None]);
+async fn bypassed_txn_stays_invisible() {
+    assert_eq!(read_around_commit(PlantedSlot::default()).await, [None, None]);
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
-async fn passing_a_spilled_lock_unsaid_is_found() {
+async fn detects_bypass_without_push() {
     let plant = PlantedSlot::of(crate::planted::Planted::SkipMinCommitTsPush);
-    assert_eq!(seen_around_a_commit(plant).await, [None, Some(value(1))]);
+    assert_eq!(read_around_commit(plant).await, [None, Some(value(1))]);
 }

@@ -13,7 +13,7 @@ fn key(number: u8) -> Bytes {
 
 /// Starts a store with three regions, filled with the even keys below 30. Its client sends its buffered writes to the
 /// store at every call of `make_room`.
-async fn filled() -> LocalKv {
+async fn start_filled_store() -> LocalKv {
     let local =
         LocalKv::start_with(&[key(10), key(21)], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });
     let txn = local.client.begin().await.unwrap();
@@ -60,7 +60,7 @@ async fn assert_spans_equal_gets(txn: &Txn) {
 
 #[tokio::test]
 async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
-    let local = filled().await;
+    let local = start_filled_store().await;
     let (txn, later) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     assert_spans_equal_gets(&txn).await;
     later.delete(key(14)).unwrap();
@@ -79,7 +79,7 @@ async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
 
 #[tokio::test]
 async fn a_statement_tells_its_changes_from_those_of_its_triggers() {
-    let local = filled().await;
+    let local = start_filled_store().await;
     let txn = local.client.begin().await.unwrap();
     txn.put(key(0), "before").unwrap();
     let statement = txn.as_statement();
@@ -102,7 +102,7 @@ fn move_row(txn: &Txn, from: u8, to: u8) {
 
 #[tokio::test]
 async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
-    let local = filled().await;
+    let local = start_filled_store().await;
     let (waiter, first) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     [(2, 3), (0, 2), (3, 25), (4, 5)].into_iter().for_each(|(from, to)| move_row(&first, from, to));
     [5, 6].into_iter().for_each(|number| first.delete(key(number)).unwrap());
@@ -123,7 +123,7 @@ async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
 
 #[tokio::test]
 async fn a_spill_keeps_that_a_row_has_left_its_key() {
-    let local = filled().await;
+    let local = start_filled_store().await;
     let (waiter, large) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
     move_row(&large, 0, 1);
     large.delete(key(2)).unwrap();
@@ -140,7 +140,7 @@ async fn a_spill_keeps_that_a_row_has_left_its_key() {
 
 #[tokio::test]
 async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates() {
-    let local = filled().await;
+    let local = start_filled_store().await;
     for spills in [false, true] {
         let (txn, other) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
         other.put(key(1), "other").unwrap();

@@ -23,7 +23,7 @@ const KEYS: u8 = 5;
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum TxnEnding {
     OnePc,
     Commit,
     RollBack,
@@ -32,23 +32,22 @@ enum End {
 }
 
 #[derive(Clone, Debug)]
-struct Write {
+struct TestTxn {
     /// Maps each key to the kind and value of its mutation.
     changes: BTreeMap<u8, (MutationKind, u8)>,
-    end: End,
+    end: TxnEnding,
 }
 
-fn write() -> impl Strategy<Value = Write> {
+fn arbitrary_txn() -> impl Strategy<Value = TestTxn> {
     let kind = prop_oneof![
         4 => Just(MutationKind::Put),
         2 => Just(MutationKind::Delete),
         1 => Just(MutationKind::Lock),
         1 => Just(MutationKind::Insert),
     ];
-    let end =
-        prop_oneof![8 => Just(End::OnePc), 4 => Just(End::Commit), 2 => Just(End::RollBack), 1 => Just(End::Leave)];
+    let end = prop_oneof![8 => Just(TxnEnding::OnePc), 4 => Just(TxnEnding::Commit), 2 => Just(TxnEnding::RollBack), 1 => Just(TxnEnding::Leave)];
     let changes = proptest::collection::btree_map(0..KEYS, (kind, any::<u8>()), 1..4);
-    (changes, end).prop_map(|(changes, end)| Write { changes, end })
+    (changes, end).prop_map(|(changes, end)| TestTxn { changes, end })
 }
 
 fn key(k: u8) -> Bytes {
@@ -63,7 +62,7 @@ struct Model {
 }
 
 impl Model {
-    fn at(&self, ts: u64) -> BTreeMap<u8, u8> {
+    fn state_at(&self, ts: u64) -> BTreeMap<u8, u8> {
         self.states.range(..=ts).next_back().map(|(_, state)| state.clone()).unwrap_or_default()
     }
 
@@ -73,14 +72,14 @@ impl Model {
     }
 
     /// Whether a write that starts now, after all commits, is accepted.
-    fn accepts(&self, write: &Write) -> bool {
-        let now = self.at(u64::MAX);
+    fn accepts(&self, write: &TestTxn) -> bool {
+        let now = self.state_at(u64::MAX);
         let exists = |k, kind| kind == MutationKind::Insert && now.contains_key(k);
         write.changes.iter().all(|(k, &(kind, _))| !self.locks.contains_key(k) && !exists(k, kind))
     }
 
-    fn commit(&mut self, write: &Write, commit_ts: u64) {
-        let mut state = self.at(u64::MAX);
+    fn commit(&mut self, write: &TestTxn, commit_ts: u64) {
+        let mut state = self.state_at(u64::MAX);
         for (&k, &(kind, value)) in &write.changes {
             match kind {
                 MutationKind::Put | MutationKind::Insert => drop(state.insert(k, value)),
@@ -93,7 +92,7 @@ impl Model {
 }
 
 /// Runs a transaction on the engine and on the model, which must agree on whether it is accepted.
-fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
+fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64) {
     let mutation = |(&k, &(kind, value)): (&u8, &(MutationKind, u8))| {
         let value = if matches!(kind, MutationKind::Put | MutationKind::Insert) { vec![value] } else { vec![] };
         Mutation { kind: kind as i32, key: key(k), value: value.into(), ..Mutation::default() }
@@ -102,8 +101,11 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
     let keys: Vec<Bytes> = mutations.iter().map(|m| m.key.clone()).collect();
     let request = PrewriteRequest { primary: keys[0].clone(), mutations, start_ts, ..Default::default() };
     let commit_ts = start_ts + 5;
-    let mode =
-        if matches!(write.end, End::OnePc) { PrewriteMode::OnePc(Timestamp(commit_ts)) } else { PrewriteMode::Locks };
+    let mode = if matches!(write.end, TxnEnding::OnePc) {
+        PrewriteMode::OnePc(Timestamp(commit_ts))
+    } else {
+        PrewriteMode::Locks
+    };
     let view = engine.snapshot();
     let (batch, response) = txn::prewrite(&Reader::for_keys(view.as_ref(), &keys), &request, mode, &|_| None).unwrap();
     assert_eq!(response.errors.is_empty(), model.accepts(write), "{write:?} at {start_ts}: {response:?}");
@@ -114,16 +116,16 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
     let view = engine.snapshot();
     let reader = Reader::new(view.as_ref());
     let batch = match write.end {
-        End::OnePc => {
+        TxnEnding::OnePc => {
             model.commit(write, commit_ts);
             return;
         }
-        End::Commit => {
+        TxnEnding::Commit => {
             model.commit(write, commit_ts);
             txn::commit(&reader, &CommitRequest { keys, start_ts, commit_ts, ..Default::default() }).unwrap().0
         }
-        End::RollBack => txn::rollback(&reader, &RollbackRequest { keys, start_ts }).unwrap().0,
-        End::Leave => {
+        TxnEnding::RollBack => txn::rollback(&reader, &RollbackRequest { keys, start_ts }).unwrap().0,
+        TxnEnding::Leave => {
             model.locks.extend(write.changes.iter().map(|(&k, &(kind, _))| (k, (start_ts, kind))));
             return;
         }
@@ -150,7 +152,7 @@ fn scan(engine: &MemoryEngine, mut range: KeyRange, spec: ScanSpec) -> (Vec<(u8,
 }
 
 fn expected(model: &Model, from: u8, to: u8, ts: u64, reverse: bool) -> (Vec<(u8, u8)>, Option<u8>) {
-    let state = model.at(ts);
+    let state = model.state_at(ts);
     let mut rows = Vec::new();
     let mut keys: Vec<u8> = (from..to).collect();
     if reverse {
@@ -169,7 +171,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn reads_agree_with_a_naive_map(writes in proptest::collection::vec(write(), 1..60)) {
+    fn reads_agree_with_a_naive_map(writes in proptest::collection::vec(arbitrary_txn(), 1..60)) {
         let (engine, mut model) = (MemoryEngine::new(), Model::default());
         for (at, write) in writes.iter().enumerate() {
             run(&engine, &mut model, write, 10 * (at as u64 + 1));
@@ -178,7 +180,7 @@ proptest! {
         // This reader uses one cursor for the keys 1 to 3, so the test also covers moving that cursor backwards.
         let reader = Reader::for_keys(view.as_ref(), &[key(1), key(3)]);
         for ts in (0..10 * (writes.len() as u64 + 2)).step_by(7) {
-            let state = model.at(ts);
+            let state = model.state_at(ts);
             for k in 0..KEYS {
                 let value = reader.get(&key(k), Timestamp(ts)).unwrap();
                 prop_assert_eq!(value.map(|v| v[0]), state.get(&k).copied(), "get {} at {}", k, ts);

@@ -82,14 +82,14 @@ const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 /// Reads keys of one snapshot.
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
-    along: Option<RefCell<VersionCursor<'a>>>,
+    version_cursor: Option<RefCell<VersionCursor<'a>>>,
     latest_states: Vec<(Bytes, LatestState)>,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader over an engine snapshot.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
-        Reader { snapshot, along: None, latest_states: Vec::new() }
+        Reader { snapshot, version_cursor: None, latest_states: Vec::new() }
     }
 
     /// Creates a reader that is optimized for `keys`. Any key can be read, but many keys are read fastest in ascending
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
         let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
         let along = ends.map(|(first, last)| RefCell::new(VersionCursor::new(snapshot, first, last)));
-        Reader { along, ..Reader::new(snapshot) }
+        Reader { version_cursor: along, ..Reader::new(snapshot) }
     }
 
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
@@ -133,7 +133,7 @@ impl<'a> Reader<'a> {
     /// Returns the value visible at `ts`, ignoring locks.
     pub fn get(&self, key: &[u8], ts: Timestamp) -> Result<Option<Bytes>, MvccError> {
         let mut value = None;
-        self.versions(key, ts, Timestamp::ZERO, |_, version| {
+        self.visit_versions(key, ts, Timestamp::ZERO, |_, version| {
             if version.kind == WriteKind::Put {
                 value = Some(Bytes::copy_from_slice(version.value));
             }
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
             return Ok(latest.newest);
         }
         let mut newest = None;
-        self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
+        self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = Some(NewestWrite { commit_ts, start_ts: version.start_ts, kind: version.kind });
             false
         })?;
@@ -177,7 +177,7 @@ impl<'a> Reader<'a> {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
         let (mut newest, mut value) = (Timestamp::ZERO, None);
-        self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
+        self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = newest.max(commit_ts);
             if version.kind == WriteKind::Put {
                 value = Some(Bytes::copy_from_slice(version.value));
@@ -194,7 +194,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let mut oldest = None;
-        self.versions(key, Timestamp::MAX, ts.next(), |commit_ts, version| {
+        self.visit_versions(key, Timestamp::MAX, ts.next(), |commit_ts, version| {
             if let Some(end) = version.row_end() {
                 oldest = Some((commit_ts, end));
             }
@@ -206,7 +206,7 @@ impl<'a> Reader<'a> {
     /// Whether the key has a value now.
     pub fn exists(&self, key: &[u8]) -> Result<bool, MvccError> {
         let mut exists = false;
-        self.versions(key, Timestamp::MAX, Timestamp::ZERO, |_, version| {
+        self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |_, version| {
             exists = version.kind == WriteKind::Put;
             version.kind == WriteKind::Lock
         })?;
@@ -243,7 +243,7 @@ impl<'a> Reader<'a> {
     /// Returns the timestamp at which transaction `start_ts` committed a write of `key`, or `None` if it has not.
     pub fn commit_of(&self, key: &[u8], start_ts: Timestamp) -> Result<Option<Timestamp>, MvccError> {
         let mut found = None;
-        self.versions(key, Timestamp::MAX, start_ts.next(), |commit_ts, version| {
+        self.visit_versions(key, Timestamp::MAX, start_ts.next(), |commit_ts, version| {
             if version.start_ts == start_ts {
                 found = Some(commit_ts);
             }
@@ -321,7 +321,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Visits the versions of a key, from the newest at or below `from` down to `to`, while `visit` returns true.
-    fn versions(
+    fn visit_versions(
         &self,
         key: &[u8],
         from: Timestamp,
@@ -340,7 +340,8 @@ impl<'a> Reader<'a> {
                 .ok_or_else(|| MvccError::corrupt(engine_key, "not a versioned key"))?;
             Ok::<_, MvccError>(visit(commit_ts, Version::decode(key, value)?))
         };
-        let Some(mut along) = self.along.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key)) else {
+        let Some(mut along) = self.version_cursor.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key))
+        else {
             let mut cursor = self.snapshot.group_cursor(&lower, &upper);
             let mut is_valid = cursor.seek(&lower)?;
             while is_valid && record(cursor.key(), cursor.value())? {

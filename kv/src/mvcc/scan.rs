@@ -75,39 +75,39 @@ pub fn scan_page(
     mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
 ) -> Result<(PageEnd, u64), MvccError> {
     let mut versions = VersionScanner::new(snapshot, range, spec)?;
-    let mut window = RowWindow::new(range);
+    let mut window = RowBatch::new(range);
     window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
     let mut locks = LockScanner::new(snapshot, &window.range, spec, seen)?;
     let (mut rows, mut bytes) = (0u64, 0u64);
     // The last key that was processed.
     let mut last = Vec::new();
     loop {
-        if !locks.is_valid && locks.visited < MAX_VISITED {
-            window.hand_out(spec, &mut rows, &mut bytes, &mut row)?;
+        if !locks.is_valid && locks.visited_records < MAX_VISITED {
+            window.emit_rows(spec, &mut rows, &mut bytes, &mut row)?;
         }
         let key = window.key();
-        let own_write = match locks.up_to(key)? {
-            Some(ScanLockCheck::Blocked(lock)) => {
+        let own_write = match locks.next_lock_up_to(key)? {
+            Some(EncounteredLock::Blocked(lock)) => {
                 return Ok(match rows {
                     0 => (PageEnd::Locked(lock), 0),
                     _ if spec.reverse => (PageEnd::More(last.into()), rows),
                     _ => (PageEnd::More(lock.key), rows),
                 });
             }
-            Some(ScanLockCheck::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
-            Some(ScanLockCheck::Own(own_write)) => Some(own_write),
+            Some(EncounteredLock::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
+            Some(EncounteredLock::Own(own_write)) => Some(own_write),
             None => None,
         };
         // The limit on examined versions is only checked before the next batch of rows is read. The rows of the current
         // batch are already in memory, so returning them is cheap.
-        let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
+        let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited_records >= MAX_VISITED;
         let Some(next) = own_write.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
-            let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
-            if full || versions.visited + locks.visited >= MAX_VISITED {
+            let Some(border) = window.resume_key() else { return Ok((PageEnd::Done, rows)) };
+            if full || versions.visited_records + locks.visited_records >= MAX_VISITED {
                 return Ok((PageEnd::More(border), rows));
             }
             window.advance(&mut versions, (spec.limit - rows, spec.max_bytes - bytes))?;
-            locks.look_in(snapshot, &window.range)?;
+            locks.seek_range(snapshot, &window.range)?;
             continue;
         };
         if full && !last.is_empty() {
@@ -136,36 +136,43 @@ pub fn scan_page(
 
 /// A batch of consecutive visible rows, read before their locks are checked. `range` is the key range that the batch
 /// covers.
-struct RowWindow {
+struct RowBatch {
     /// The keys and values of all rows, concatenated.
     bytes: Vec<u8>,
     /// For each row, the offsets in `bytes` at which its key and its value end.
     rows: Vec<(usize, usize)>,
-    at: usize,
+    position: usize,
     range: KeyRange,
     /// The key range that is left after this batch, and the boundary key between the two. `None` at the end of the
     /// scan.
-    rest: Option<(KeyRange, Bytes)>,
+    remaining_range: Option<(KeyRange, Bytes)>,
     /// In a reverse scan, the last key that was examined. It becomes the lower boundary of this batch's range.
     last: Vec<u8>,
 }
 
-impl RowWindow {
+impl RowBatch {
     /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
     fn new(range: &KeyRange) -> Self {
         let (bytes, rows, last) = (Vec::new(), Vec::new(), Vec::new());
-        RowWindow { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
+        RowBatch {
+            bytes,
+            rows,
+            position: 0,
+            range: KeyRange::default(),
+            remaining_range: Some((range.clone(), Bytes::new())),
+            last,
+        }
     }
 
     /// Replaces the batch by the next visible rows. `left` is the number of rows and of bytes that the scan may still
     /// return.
     fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
-        let Some((rest, _)) = self.rest.take() else { return Ok(()) };
+        let Some((rest, _)) = self.remaining_range.take() else { return Ok(()) };
         let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
         self.bytes.clear();
         self.rows.clear();
-        self.at = 0;
-        while versions.found {
+        self.position = 0;
+        while versions.has_key {
             if let Some(value) = versions.value() {
                 self.bytes.extend_from_slice(&versions.key);
                 let key_end = self.bytes.len();
@@ -176,51 +183,54 @@ impl RowWindow {
                 self.last.clone_from(&versions.key);
             }
             versions.advance()?;
-            if self.rows.len() as u64 >= rows || self.bytes.len() as u64 >= bytes || versions.visited >= MAX_VISITED {
+            if self.rows.len() as u64 >= rows
+                || self.bytes.len() as u64 >= bytes
+                || versions.visited_records >= MAX_VISITED
+            {
                 break;
             }
         }
         self.range = rest.clone();
-        if versions.found {
+        if versions.has_key {
             let border = Bytes::copy_from_slice(if versions.spec.reverse { &self.last } else { &versions.key });
             let (before, behind) = (KeyRange::new(rest.start, border.clone()), KeyRange::new(border.clone(), rest.end));
             let (range, rest) = if versions.spec.reverse { (behind, before) } else { (before, behind) };
-            (self.range, self.rest) = (range, Some((rest, border)));
+            (self.range, self.remaining_range) = (range, Some((rest, border)));
         }
         Ok(())
     }
 
     /// Returns the key at which to resume if the scan stops after this batch of rows, or `None` at the end of the
     /// range.
-    fn border(&self) -> Option<Bytes> {
-        self.rest.as_ref().map(|(_, border)| border.clone())
+    fn resume_key(&self) -> Option<Bytes> {
+        self.remaining_range.as_ref().map(|(_, border)| border.clone())
     }
 
-    fn start(&self) -> usize {
-        self.at.checked_sub(1).map_or(0, |before| self.rows[before].1)
+    fn key_offset(&self) -> usize {
+        self.position.checked_sub(1).map_or(0, |before| self.rows[before].1)
     }
 
     /// Returns the key of the next row.
     fn key(&self) -> Option<&[u8]> {
-        self.rows.get(self.at).map(|(key_end, _)| &self.bytes[self.start()..*key_end])
+        self.rows.get(self.position).map(|(key_end, _)| &self.bytes[self.key_offset()..*key_end])
     }
 
     fn value(&self) -> Option<&[u8]> {
-        self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
+        self.rows.get(self.position).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
     /// The fast path for a batch without locks: passes its rows to `row`, and adds them to the counts `rows` and
     /// `bytes`. Stops before the batch's last row and before any limit of `spec`. The caller handles those cases, which
     /// need a resume key.
-    fn hand_out(
+    fn emit_rows(
         &mut self,
         spec: ScanSpec,
         rows: &mut u64,
         bytes: &mut u64,
         mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
     ) -> Result<(), MvccError> {
-        while self.at + 1 < self.rows.len() && *rows + 1 < spec.limit {
-            let (start, (key_end, end)) = (self.start(), self.rows[self.at]);
+        while self.position + 1 < self.rows.len() && *rows + 1 < spec.limit {
+            let (start, (key_end, end)) = (self.key_offset(), self.rows[self.position]);
             let total = *bytes + (end - start) as u64;
             if total >= spec.max_bytes {
                 break;
@@ -233,7 +243,7 @@ impl RowWindow {
     }
 
     fn step(&mut self) {
-        self.at += 1;
+        self.position += 1;
     }
 }
 
@@ -246,15 +256,15 @@ struct VersionScanner<'a> {
     /// The user key that the scanner is on; empty before the first one.
     key: Vec<u8>,
     /// Whether `key` is valid. False once the scanner has passed the last key of the range.
-    found: bool,
-    visible: bool,
+    has_key: bool,
+    is_visible: bool,
     /// The offset of the value within the version record that was decoded last.
     value_start: usize,
     /// In a reverse scan, a copy of the visible value. The cursor moves from old to new versions, so it has already
     /// passed the visible version when it finds the first one that is too new.
-    copy: Vec<u8>,
+    value_copy: Vec<u8>,
     seek_to: Vec<u8>,
-    visited: usize,
+    visited_records: usize,
 }
 
 impl<'a> VersionScanner<'a> {
@@ -263,17 +273,27 @@ impl<'a> VersionScanner<'a> {
         let is_valid = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
-        let mut versions =
-            VersionScanner { cursor, spec, is_valid, key, found, visible, value_start: 0, copy, seek_to, visited };
+        let mut versions = VersionScanner {
+            cursor,
+            spec,
+            is_valid,
+            key,
+            has_key: found,
+            is_visible: visible,
+            value_start: 0,
+            value_copy: copy,
+            seek_to,
+            visited_records: visited,
+        };
         versions.advance()?;
         Ok(versions)
     }
 
     /// Returns the current key's value at the read timestamp, or `None` if it has none.
     fn value(&self) -> Option<&[u8]> {
-        match (self.visible, self.spec.reverse) {
+        match (self.is_visible, self.spec.reverse) {
             (false, _) => None,
-            (true, true) => Some(&self.copy),
+            (true, true) => Some(&self.value_copy),
             // `value_start` was set when the cursor reached this record, so it need not be decoded again.
             (true, false) => Some(&self.cursor.value()[self.value_start..]),
         }
@@ -282,18 +302,18 @@ impl<'a> VersionScanner<'a> {
     /// Moves to the next user key in the scan's direction, if there is one.
     fn advance(&mut self) -> Result<(), MvccError> {
         // In a forward scan the cursor is still on the visible version.
-        if std::mem::take(&mut self.visible) && !self.spec.reverse {
+        if std::mem::take(&mut self.is_visible) && !self.spec.reverse {
             self.step()?;
         }
-        self.found = if self.spec.reverse { self.advance_back()? } else { self.advance_forward()? };
+        self.has_key = if self.spec.reverse { self.advance_back()? } else { self.advance_forward()? };
         Ok(())
     }
 
     fn advance_forward(&mut self) -> Result<bool, MvccError> {
         if !self.key.is_empty() {
-            self.leave_forward()?;
+            self.skip_older_versions()?;
         }
-        if !self.enter()? {
+        if !self.enter_key()? {
             return Ok(false);
         }
         let mut steps = 0;
@@ -306,30 +326,30 @@ impl<'a> VersionScanner<'a> {
                 match self.kind()? {
                     WriteKind::Lock => self.step()?,
                     kind => {
-                        self.visible =
+                        self.is_visible =
                             self.spec.changed_after.map_or(kind == WriteKind::Put, |after| commit_ts > after);
                         return Ok(true);
                     }
                 }
             }
-            if !self.on_key() {
+            if !self.is_on_key() {
                 return Ok(true);
             }
         }
     }
 
     /// Skips the remaining versions of the current key.
-    fn leave_forward(&mut self) -> Result<(), MvccError> {
+    fn skip_older_versions(&mut self) -> Result<(), MvccError> {
         for _ in 0..STEPS_BEFORE_SEEK {
-            if !self.on_key() {
+            if !self.is_on_key() {
                 return Ok(());
             }
             self.step()?;
         }
-        if self.on_key() {
+        if self.is_on_key() {
             codec::versioned_into(&mut self.seek_to, &self.key, Timestamp::ZERO);
             self.seek_to.push(0);
-            self.visited += 1;
+            self.visited_records += 1;
             self.is_valid = self.cursor.seek(&self.seek_to)?;
         }
         Ok(())
@@ -338,30 +358,30 @@ impl<'a> VersionScanner<'a> {
     /// Moves a reverse scan to its next key, and finds that key's visible version. The cursor starts on the key's
     /// oldest version, and ends on the oldest version of the preceding key. Returns `false` at the end of the range.
     fn advance_back(&mut self) -> Result<bool, MvccError> {
-        if !self.enter()? {
+        if !self.enter_key()? {
             return Ok(false);
         }
         let mut steps = 0;
-        while self.on_key() && self.timestamp()? <= self.spec.read_ts {
+        while self.is_on_key() && self.timestamp()? <= self.spec.read_ts {
             steps += 1;
             if steps > STEPS_BEFORE_SEEK {
                 self.find_visible_back()?;
-                self.visited += 1;
+                self.visited_records += 1;
                 self.is_valid = self.cursor.seek_for_prev(&self.key)?;
                 return Ok(true);
             }
             match self.kind()? {
-                WriteKind::Put => self.take_value()?,
-                WriteKind::Delete => self.visible = false,
+                WriteKind::Put => self.copy_value()?,
+                WriteKind::Delete => self.is_visible = false,
                 WriteKind::Lock => {}
             }
             self.step_back()?;
         }
         // Skip the remaining versions, which are newer than the snapshot.
-        while self.on_key() {
+        while self.is_on_key() {
             steps += 1;
             if steps > STEPS_BEFORE_SEEK {
-                self.visited += 1;
+                self.visited_records += 1;
                 self.is_valid = self.cursor.seek_for_prev(&self.key)?;
             } else {
                 self.step_back()?;
@@ -373,11 +393,11 @@ impl<'a> VersionScanner<'a> {
     /// In a reverse scan, seeks directly to the current key's visible version. Used if the key has too many old
     /// versions to step over.
     fn find_visible_back(&mut self) -> Result<(), MvccError> {
-        self.visible = false;
+        self.is_visible = false;
         self.seek_visible()?;
-        while self.on_key() {
+        while self.is_on_key() {
             match self.kind()? {
-                WriteKind::Put => return self.take_value(),
+                WriteKind::Put => return self.copy_value(),
                 WriteKind::Delete => return Ok(()),
                 WriteKind::Lock => self.step()?,
             }
@@ -385,15 +405,15 @@ impl<'a> VersionScanner<'a> {
         Ok(())
     }
 
-    fn take_value(&mut self) -> Result<(), MvccError> {
-        self.visible = true;
-        self.copy.clear();
-        self.copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
+    fn copy_value(&mut self) -> Result<(), MvccError> {
+        self.is_visible = true;
+        self.value_copy.clear();
+        self.value_copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
         Ok(())
     }
 
     /// Makes the user key under the cursor the current one.
-    fn enter(&mut self) -> Result<bool, MvccError> {
+    fn enter_key(&mut self) -> Result<bool, MvccError> {
         if !self.is_valid {
             return Ok(false);
         }
@@ -405,7 +425,7 @@ impl<'a> VersionScanner<'a> {
         Ok(true)
     }
 
-    fn on_key(&self) -> bool {
+    fn is_on_key(&self) -> bool {
         self.is_valid && codec::split_versioned(self.cursor.key()).is_some_and(|(user, _)| user == self.key)
     }
 
@@ -425,19 +445,19 @@ impl<'a> VersionScanner<'a> {
 
     fn seek_visible(&mut self) -> Result<(), MvccError> {
         codec::versioned_into(&mut self.seek_to, &self.key, self.spec.read_ts);
-        self.visited += 1;
+        self.visited_records += 1;
         self.is_valid = self.cursor.seek(&self.seek_to)?;
         Ok(())
     }
 
     fn step(&mut self) -> Result<(), MvccError> {
-        self.visited += 1;
+        self.visited_records += 1;
         self.is_valid = self.cursor.next()?;
         Ok(())
     }
 
     fn step_back(&mut self) -> Result<(), MvccError> {
-        self.visited += 1;
+        self.visited_records += 1;
         self.is_valid = self.cursor.prev()?;
         Ok(())
     }
@@ -447,13 +467,13 @@ impl<'a> VersionScanner<'a> {
 struct LockScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
-    seen: &'a BypassedLocks,
+    bypassed_locks: &'a BypassedLocks,
     is_valid: bool,
-    visited: usize,
+    visited_records: usize,
 }
 
 /// The next lock that affects a scan.
-enum ScanLockCheck {
+enum EncounteredLock {
     Blocked(LockRecord),
     /// Too many locks were visited. The scan stops, and its next call resumes at this key.
     Bound(Bytes),
@@ -468,31 +488,31 @@ impl<'a> LockScanner<'a> {
         seen: &'a BypassedLocks,
     ) -> Result<Self, MvccError> {
         let cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut locks = LockScanner { cursor, spec, seen, is_valid: false, visited: 0 };
-        locks.stand_first()?;
+        let mut locks = LockScanner { cursor, spec, bypassed_locks: seen, is_valid: false, visited_records: 0 };
+        locks.seek_to_start()?;
         Ok(locks)
     }
 
     /// Moves the lock scanner to `range`, the key range of the scan's next batch of rows.
-    fn look_in(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), MvccError> {
+    fn seek_range(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), MvccError> {
         self.cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        self.stand_first()
+        self.seek_to_start()
     }
 
-    fn stand_first(&mut self) -> Result<(), MvccError> {
+    fn seek_to_start(&mut self) -> Result<(), MvccError> {
         self.is_valid = if self.spec.reverse { self.cursor.seek_to_last()? } else { self.cursor.seek_to_first()? };
         Ok(())
     }
 
     /// Advances over the locks up to `key`, or over all if it is `None`. Stops at the first lock that blocks the read,
     /// or that holds a write of the reading transaction itself, and returns it.
-    fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
+    fn next_lock_up_to(&mut self, key: Option<&[u8]>) -> Result<Option<EncounteredLock>, MvccError> {
         let mut rollbacks = 0;
         while self.is_valid {
             let record = self.cursor.value();
             if lock::is_rollback(record) {
                 rollbacks += 1;
-                self.pass_rollback(rollbacks)?;
+                self.skip_rollback(rollbacks)?;
                 continue;
             }
             let at = self.cursor.key();
@@ -501,23 +521,23 @@ impl<'a> LockScanner<'a> {
                 return Ok(None);
             }
             let ahead = match lock::decode(at, record)? {
-                LockCfRecord::Lock(lock) => match self.seen.meet(at, &lock, self.spec.read_ts) {
-                    LockCheck::Blocked(lock) => return Ok(Some(ScanLockCheck::Blocked(lock))),
+                LockCfRecord::Lock(lock) => match self.bypassed_locks.meet(at, &lock, self.spec.read_ts) {
+                    LockCheck::Blocked(lock) => return Ok(Some(EncounteredLock::Blocked(lock))),
                     LockCheck::Own(OwnWrite::Unchanged) | LockCheck::Nothing => None,
-                    LockCheck::Own(own_write) => Some(ScanLockCheck::Own((Bytes::copy_from_slice(at), own_write))),
+                    LockCheck::Own(own_write) => Some(EncounteredLock::Own((Bytes::copy_from_slice(at), own_write))),
                 },
                 LockCfRecord::Rollback => None,
             };
             rollbacks = 0;
-            self.visited += 1;
-            let bound = ahead.is_none() && self.visited >= MAX_VISITED;
+            self.visited_records += 1;
+            let bound = ahead.is_none() && self.visited_records >= MAX_VISITED;
             // If the scan stops here because it has examined too many locks, it must resume at this same key, whose row
             // has not been returned yet.
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
             self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
-            if let Some(ahead) = ahead.or(bound.map(ScanLockCheck::Bound)) {
+            if let Some(ahead) = ahead.or(bound.map(EncounteredLock::Bound)) {
                 return Ok(Some(ahead));
             }
         }
@@ -525,7 +545,7 @@ impl<'a> LockScanner<'a> {
     }
 
     /// Skips a rollback record. A contended key collects many of them, so this seeks after a few steps.
-    fn pass_rollback(&mut self, met: usize) -> Result<(), MvccError> {
+    fn skip_rollback(&mut self, met: usize) -> Result<(), MvccError> {
         if met <= STEPS_BEFORE_SEEK {
             self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             return Ok(());

@@ -24,7 +24,7 @@ pub(super) struct VersionCursor<'a> {
     range: KeyRange,
     is_valid: bool,
     /// The target of the last `seek`, if any. A later target at or above it can be reached by stepping forward.
-    floor: Option<Vec<u8>>,
+    last_seek_key: Option<Vec<u8>>,
     /// The number of engine seeks since stepping with `next` last paid off. A high count means that the requested keys
     /// are far apart.
     seeks: usize,
@@ -38,7 +38,7 @@ impl<'a> VersionCursor<'a> {
             cursor: snapshot.cursor(Cf::Data, &range.start, &range.end),
             range,
             is_valid: false,
-            floor: None,
+            last_seek_key: None,
             seeks: 0,
         }
     }
@@ -49,7 +49,7 @@ impl<'a> VersionCursor<'a> {
 
     /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
-        let (is_ahead, mut steps) = (self.floor.as_deref().is_some_and(|floor| floor <= target), 0);
+        let (is_ahead, mut steps) = (self.last_seek_key.as_deref().is_some_and(|floor| floor <= target), 0);
         let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
         while is_ahead && self.is_valid && self.cursor.key() < target && steps < limit {
             (self.is_valid, steps) = (self.cursor.next()?, steps + 1);
@@ -59,7 +59,7 @@ impl<'a> VersionCursor<'a> {
         } else if steps > SPARSE_STEPS {
             self.seeks = 0;
         }
-        target.clone_into(self.floor.get_or_insert_default());
+        target.clone_into(self.last_seek_key.get_or_insert_default());
         Ok(self.is_valid.then(|| (self.cursor.key(), self.cursor.value())))
     }
 }

@@ -120,11 +120,11 @@ pub struct RowCache {
     last_watch: u64,
 }
 
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn bounds_up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
-fn from(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+fn bounds_from(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(key), Bound::Unbounded)
 }
 
@@ -157,20 +157,20 @@ impl RowCache {
         self.bytes < self.capacity() / 8 * 7
     }
 
-    fn pruning(&self, read_ts: Timestamp) -> TombstonePruning {
+    fn pruning_thresholds(&self, read_ts: Timestamp) -> TombstonePruning {
         let before = Timestamp::new(read_ts.physical_ms().saturating_sub(TOMBSTONE_LIFETIME_MS), 0);
         TombstonePruning { before, least_rows: self.limits.rows.div_ceil(4) }
     }
 
-    fn holding(&self, key: &[u8]) -> Option<&Segment> {
-        let (_, segment) = self.segments.range::<[u8], _>(up_to(key)).next_back()?;
+    fn segment_containing(&self, key: &[u8]) -> Option<&Segment> {
+        let (_, segment) = self.segments.range::<[u8], _>(bounds_up_to(key)).next_back()?;
         segment.is_before_end(key).then_some(segment)
     }
 
     /// Returns the newest state of a key, or `None` if the key is locked or the cache does not know it. A key without
     /// an entry is unknown if entries of deleted keys were removed from its range.
     pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
-        self.holding(key)?.latest(key)
+        self.segment_containing(key)?.latest(key)
     }
 
     /// Returns the newest state of each of `keys`, or `None` where the cache does not know it. See `latest`.
@@ -180,7 +180,7 @@ impl RowCache {
 
     /// Like [`RowCache::values_at`], for one key.
     pub fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
-        self.holding(key)?.value_at(key, ts)
+        self.segment_containing(key)?.value_at(key, ts)
     }
 
     /// Returns each key's value at `ts`: `Some(None)` if it has no row, `None` if the cache does not know.
@@ -194,7 +194,7 @@ impl RowCache {
         let mut last: Option<&Segment> = None;
         keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
             let group = SmallVec::<[_; PREFETCH_KEYS]>::from_iter(keys.iter().map(|key| {
-                last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.holding(key));
+                last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.segment_containing(key));
                 (key, last)
             }));
             segment::prefetch(&group);
@@ -212,8 +212,8 @@ impl RowCache {
         reverse: bool,
         accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
-        let segment = if reverse { self.segment_before(&rest.end) } else { self.holding(&rest.start) };
-        segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
+        let segment = if reverse { self.segment_before(&rest.end) } else { self.segment_containing(&rest.start) };
+        segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning_thresholds(ts)), reverse, accept))
     }
 
     /// For a scan that has fallen back to the engine, returns the key in `rest` at which to return to the cache, if
@@ -224,7 +224,7 @@ impl RowCache {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
         };
         if !reverse {
-            return self.segments.range::<[u8], _>(from(&rest.start)).take(SEGMENTS_AHEAD).find_map(inside);
+            return self.segments.range::<[u8], _>(bounds_from(&rest.start)).take(SEGMENTS_AHEAD).find_map(inside);
         }
         let upper = if rest.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&rest.end[..]) };
         self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(inside)
@@ -233,9 +233,9 @@ impl RowCache {
     /// Removes old tombstones from the segment (cached key range) that holds `key`, if there are many. Their age is
     /// measured from `read_ts`.
     pub fn prune(&mut self, key: &[u8], read_ts: Timestamp) {
-        let start = self.holding(key).map(|segment| segment.range.start.clone());
+        let start = self.segment_containing(key).map(|segment| segment.range.start.clone());
         if let Some(mut segment) = start.and_then(|start| self.remove(&start)) {
-            segment.prune(self.pruning(read_ts));
+            segment.prune(self.pruning_thresholds(read_ts));
             self.insert(segment);
         }
     }
@@ -243,10 +243,10 @@ impl RowCache {
     /// Adds a segment (a cached key range) that overlaps no other. An empty segment directly before it is merged into
     /// it.
     fn insert(&mut self, mut segment: Segment) {
-        let before = self.segments.range::<[u8], _>(up_to(&segment.range.start)).next_back();
+        let before = self.segments.range::<[u8], _>(bounds_up_to(&segment.range.start)).next_back();
         let empty = before.filter(|(_, before)| before.is_empty_before(&segment)).map(|(start, _)| start.clone());
         if let Some(empty) = empty.and_then(|start| self.remove(&start)) {
-            segment.absorb(empty);
+            segment.merge_empty_predecessor(empty);
         }
         self.bytes += segment.bytes();
         self.segments.insert(SegmentStart::from_slice(&segment.range.start), segment);
@@ -256,12 +256,12 @@ impl RowCache {
     fn segment_before(&self, end: &[u8]) -> Option<&Segment> {
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         let (_, segment) = self.segments.range::<[u8], _>((Bound::Unbounded, upper)).next_back()?;
-        segment.reaches(end).then_some(segment)
+        segment.extends_to(end).then_some(segment)
     }
 
     /// Returns the uncached range between `key` and the segment before it, if there is one.
     pub fn gap_before(&self, key: &Bytes) -> Option<KeyRange> {
-        let start = match self.segments.range::<[u8], _>(up_to(key)).next_back() {
+        let start = match self.segments.range::<[u8], _>(bounds_up_to(key)).next_back() {
             Some((_, segment)) if segment.is_before_end(key) => return None,
             Some((_, segment)) => segment.range.end.clone(),
             None => Bytes::new(),
@@ -272,7 +272,7 @@ impl RowCache {
     /// Returns the lowest key from `first` to `last` that is not cached, if there is one.
     pub fn first_missing(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
         let mut start = first;
-        while let Some(segment) = self.holding(start) {
+        while let Some(segment) = self.segment_containing(start) {
             start = Some(&segment.range.end[..]).filter(|end| !end.is_empty() && *end <= last)?;
         }
         Some(Bytes::copy_from_slice(start))
@@ -287,7 +287,7 @@ impl RowCache {
     /// Starts to record the writes to keys from `start` on, before those keys are loaded into the cache. The load's
     /// snapshot may miss these writes. Returns the recording's id, and the uncached range that begins at `start`.
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
-        let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
+        let next = self.segments.range::<[u8], _>(bounds_from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch += 1;
         self.watches.insert(self.last_watch, FillWatch { start: start.clone(), first_written: None });
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
@@ -305,11 +305,11 @@ impl RowCache {
             Some(key) => segment.truncate(&key),
             None => {}
         }
-        if self.starts_in(&segment.range).next().is_some() {
+        if self.overlapping_starts(&segment.range).next().is_some() {
             return None;
         }
         let end = segment.range.end.clone();
-        segment.prune(self.pruning(read_ts));
+        segment.prune(self.pruning_thresholds(read_ts));
         self.insert(segment);
         self.evict();
         Some(end)
@@ -317,7 +317,7 @@ impl RowCache {
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached range, or one being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
-        let before = self.segments.range::<[u8], _>(up_to(last)).next_back();
+        let before = self.segments.range::<[u8], _>(bounds_up_to(last)).next_back();
         !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))
     }
 
@@ -334,7 +334,7 @@ impl RowCache {
                 }
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
-                    self.on_write(key, |segment| segment.outlives(key, ts));
+                    self.on_write(key, |segment| segment.survives_gc_of(key, ts));
                 }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_write(key, |segment| {
                     segment.lock(key);
@@ -355,7 +355,7 @@ impl RowCache {
 
     /// Drops the segments that overlap `range`, including those being loaded, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
-        for start in Vec::from_iter(self.starts_in(range).cloned()) {
+        for start in Vec::from_iter(self.overlapping_starts(range).cloned()) {
             self.remove(&start);
         }
         self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
@@ -369,11 +369,11 @@ impl RowCache {
                 watch.first_written = Some(key.to_vec());
             }
         }
-        let before = self.segments.range_mut::<[u8], _>(up_to(key)).next_back();
+        let before = self.segments.range_mut::<[u8], _>(bounds_up_to(key)).next_back();
         let Some((start, segment)) = before.filter(|(_, segment)| segment.is_before_end(key)) else { return };
         self.bytes -= segment.bytes();
         let has_followed = change(segment);
-        segment.bound(self.limits.rows);
+        segment.limit_rows(self.limits.rows);
         self.bytes += segment.bytes();
         if !has_followed {
             let start = start.clone();
@@ -382,9 +382,9 @@ impl RowCache {
     }
 
     /// The first keys of the segments that overlap `range`.
-    fn starts_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStart> {
-        let first = self.holding(&range.start).map_or(&range.start, |segment| &segment.range.start);
-        let starts = self.segments.range::<[u8], _>(from(first)).map(|(start, _)| start);
+    fn overlapping_starts<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStart> {
+        let first = self.segment_containing(&range.start).map_or(&range.start, |segment| &segment.range.start);
+        let starts = self.segments.range::<[u8], _>(bounds_from(first)).map(|(start, _)| start);
         starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])
     }
 
@@ -396,8 +396,8 @@ impl RowCache {
     /// them.
     fn evict(&mut self) {
         while self.bytes > self.capacity() {
-            let mut ahead = self.segments.range_mut::<[u8], _>(from(&self.hand));
-            let unused = ahead.find_map(|(start, segment)| (!segment.take_use()).then(|| start.clone()));
+            let mut ahead = self.segments.range_mut::<[u8], _>(bounds_from(&self.hand));
+            let unused = ahead.find_map(|(start, segment)| (!segment.take_used_flag()).then(|| start.clone()));
             self.hand = unused.clone().unwrap_or_default();
             unused.and_then(|start| self.remove(&start));
         }

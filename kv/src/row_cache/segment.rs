@@ -92,7 +92,7 @@ impl Row {
 
 /// Returns the four bytes of `key` at offset `from` as a number, padded with zeros. Among keys with the same first
 /// `from` bytes, these numbers follow the key order.
-fn head(key: &[u8], from: usize) -> u32 {
+fn abbreviated_key(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
 }
 
@@ -107,8 +107,8 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     }
     let mut places = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
-        let head = head(key, segment.shared);
-        places.push((segment, segment.heads.partition_point(|stored_head| *stored_head < head)));
+        let head = abbreviated_key(key, segment.prefix_len);
+        places.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));
     }
     for (segment, at) in &mut places {
         *at = segment.rows.get(*at).map_or(0, |row| row.offset as usize);
@@ -133,16 +133,16 @@ pub struct Segment {
     rows: Vec<Row>,
     /// For each row, the four key bytes that follow the common prefix. A binary search reads this compact array first,
     /// to avoid CPU cache misses on the full keys.
-    heads: Vec<u32>,
+    abbreviated_keys: Vec<u32>,
     /// Length of the prefix that all keys of the range share.
-    shared: usize,
+    prefix_len: usize,
     /// The keys and values of all rows. Overwritten ones stay as garbage until the buffer is full and gets compacted.
     records: Vec<u8>,
     /// The commit timestamp of the newest tombstone that was pruned from this segment, or zero. Reads at older
     /// timestamps cannot rely on the segment.
-    horizon: Timestamp,
+    max_pruned_ts: Timestamp,
     /// The lowest and the highest of the deleted keys that were removed (pruned) from this segment.
-    pruned: Option<Box<(Bytes, Bytes)>>,
+    pruned_bounds: Option<Box<(Bytes, Bytes)>>,
     was_used: AtomicBool,
 }
 
@@ -210,19 +210,29 @@ impl Segment {
         range.end = rest.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
         let (heads, horizon, was_used) = (Vec::new(), Timestamp::ZERO, true.into());
-        let mut segment = Segment { range, rows, heads, shared: 0, records, horizon, pruned: None, was_used };
+        let mut segment = Segment {
+            range,
+            rows,
+            abbreviated_keys: heads,
+            prefix_len: 0,
+            records,
+            max_pruned_ts: horizon,
+            pruned_bounds: None,
+            was_used,
+        };
         segment.records.shrink_to_fit();
-        segment.abbreviate();
+        segment.rebuild_abbreviated_keys();
         locks.iter().for_each(|lock| segment.lock(&lock.key));
         Ok(Some(segment))
     }
 
     /// Recomputes `heads`, the four bytes of each key that a search compares first. Call it after the segment's range
     /// has changed or rows were removed.
-    fn abbreviate(&mut self) {
+    fn rebuild_abbreviated_keys(&mut self) {
         self.rows.shrink_to_fit();
-        self.shared = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
-        self.heads = self.rows.iter().map(|row| head(row.key(&self.records), self.shared)).collect();
+        self.prefix_len = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
+        self.abbreviated_keys =
+            self.rows.iter().map(|row| abbreviated_key(row.key(&self.records), self.prefix_len)).collect();
     }
 
     /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
@@ -239,13 +249,13 @@ impl Segment {
     pub(super) fn truncate(&mut self, end: &[u8]) {
         self.rows.truncate(self.find(end).unwrap_or_else(|at| at));
         self.range.end = Bytes::copy_from_slice(end);
-        self.pruned.take_if(|pruned| *pruned.1 >= *end);
+        self.pruned_bounds.take_if(|pruned| *pruned.1 >= *end);
         self.repack(|_| 0);
-        self.abbreviate();
+        self.rebuild_abbreviated_keys();
     }
 
     /// Truncates the segment to its first `most_rows` rows, if it has more than twice that many.
-    pub(super) fn bound(&mut self, most_rows: usize) {
+    pub(super) fn limit_rows(&mut self, most_rows: usize) {
         if self.rows.len() > 2 * most_rows {
             let end = self.rows[most_rows].key(&self.records).to_vec();
             self.truncate(&end);
@@ -261,22 +271,22 @@ impl Segment {
         }
         let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
         let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
-        self.horizon = tombstones().map(|row| row.commit_ts).fold(self.horizon, Timestamp::max);
+        self.max_pruned_ts = tombstones().map(|row| row.commit_ts).fold(self.max_pruned_ts, Timestamp::max);
         self.note_pruned(keys);
         self.rows.retain(|row| !row.is_tombstone_before(before));
         self.repack(|_| 0);
-        self.abbreviate();
+        self.rebuild_abbreviated_keys();
     }
 
     fn note_pruned(&mut self, keys: Option<(Bytes, Bytes)>) {
-        let all = self.pruned.take().map(|pruned_key| *pruned_key).into_iter().chain(keys);
-        self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
+        let all = self.pruned_bounds.take().map(|pruned_key| *pruned_key).into_iter().chain(keys);
+        self.pruned_bounds = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
     }
 
     /// Returns the first key, in scan order, of the deleted keys that were dropped from this segment. Returns `None` if
     /// there is none, or if `ts` is too old for the segment to serve.
     pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
-        let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
+        let (lowest, highest) = self.pruned_bounds.as_deref().filter(|_| ts >= self.max_pruned_ts)?;
         Some(if reverse { highest } else { lowest })
     }
 
@@ -287,10 +297,10 @@ impl Segment {
 
     /// Extends this segment's range over `empty`, a segment without rows that directly precedes it
     /// ([`Segment::is_empty_before`]).
-    pub(super) fn absorb(&mut self, empty: Segment) {
-        (self.range.start, self.horizon) = (empty.range.start, self.horizon.max(empty.horizon));
-        self.note_pruned(empty.pruned.map(|keys| *keys));
-        self.abbreviate();
+    pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
+        (self.range.start, self.max_pruned_ts) = (empty.range.start, self.max_pruned_ts.max(empty.max_pruned_ts));
+        self.note_pruned(empty.pruned_bounds.map(|keys| *keys));
+        self.rebuild_abbreviated_keys();
     }
 
     /// Returns the segment's memory use, in bytes.
@@ -303,16 +313,16 @@ impl Segment {
     }
 
     /// Whether the segment was read since the last call.
-    pub(super) fn take_use(&mut self) -> bool {
+    pub(super) fn take_used_flag(&mut self) -> bool {
         std::mem::take(self.was_used.get_mut())
     }
 
     /// Binary-searches the rows for `key`, which must lie in the segment's range.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let head = head(key, self.shared);
+        let head = abbreviated_key(key, self.prefix_len);
         let (first, end) = (
-            self.heads.partition_point(|stored_head| *stored_head < head),
-            self.heads.partition_point(|stored_head| *stored_head <= head),
+            self.abbreviated_keys.partition_point(|stored_head| *stored_head < head),
+            self.abbreviated_keys.partition_point(|stored_head| *stored_head <= head),
         );
         self.rows[first..end]
             .binary_search_by(|row| row.key(&self.records).cmp(key))
@@ -328,7 +338,7 @@ impl Segment {
     }
 
     /// Returns whether the segment's range extends at least to `end`. An empty `end` means the end of the key space.
-    pub(super) fn reaches(&self, end: &[u8]) -> bool {
+    pub(super) fn extends_to(&self, end: &[u8]) -> bool {
         self.range.end.is_empty() || (!end.is_empty() && *end <= *self.range.end)
     }
 
@@ -340,7 +350,7 @@ impl Segment {
         reverse: bool,
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
-        if ts < self.horizon {
+        if ts < self.max_pruned_ts {
             return ScanStop::Gap;
         }
         self.note_use();
@@ -374,7 +384,7 @@ impl Segment {
         }
         match reverse {
             true if !has_start => rest.end = self.range.start.clone(),
-            false if !self.reaches(&rest.end) => rest.start = self.range.end.clone(),
+            false if !self.extends_to(&rest.end) => rest.start = self.range.end.clone(),
             _ => return ScanStop::End,
         }
         ScanStop::Border
@@ -389,7 +399,7 @@ impl Segment {
     /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
     pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
         let row = self.row_or_none(key);
-        let is_known = !row.is_locked && (row.kind.is_some() || self.horizon == Timestamp::ZERO);
+        let is_known = !row.is_locked && (row.kind.is_some() || self.max_pruned_ts == Timestamp::ZERO);
         let value = row.value(&self.records).filter(|_| is_known).map(Bytes::copy_from_slice);
         is_known.then(|| LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
     }
@@ -405,14 +415,14 @@ impl Segment {
     /// Returns a timestamp after which the key of `row` has not changed. A key without a cached version may be a
     /// deleted key whose entry was dropped. For such a key, this returns the time of the newest dropped delete.
     fn unchanged_since(&self, row: &Row) -> Timestamp {
-        if row.kind.is_some() { row.commit_ts } else { self.horizon }
+        if row.kind.is_some() { row.commit_ts } else { self.max_pruned_ts }
     }
 
     /// Returns the position of a key's row. Inserts a row without a version if there is none.
-    fn row(&mut self, key: &[u8]) -> usize {
+    fn find_or_insert_row(&mut self, key: &[u8]) -> usize {
         self.find(key).unwrap_or_else(|at| {
             self.reserve(key.len());
-            self.heads.insert(at, head(key, self.shared));
+            self.abbreviated_keys.insert(at, abbreviated_key(key, self.prefix_len));
             self.rows.insert(at, Row::default().with_record(&mut self.records, key, None));
             at
         })
@@ -429,7 +439,7 @@ impl Segment {
     /// Applies a new version. Returns false if the segment must be dropped.
     pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8]) -> bool {
         let Ok(version @ Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
-        let at = self.row(key);
+        let at = self.find_or_insert_row(key);
         let mut row = self.rows[at];
         if value.len() > LARGEST_VALUE_BYTES || self.unchanged_since(&row) > commit_ts {
             return false;
@@ -455,13 +465,13 @@ impl Segment {
 
     /// Returns whether the segment stays valid when garbage collection deletes the version of `key` at `commit_ts`. It
     /// does, unless that is the cached version.
-    pub(super) fn outlives(&self, key: &[u8], commit_ts: Timestamp) -> bool {
+    pub(super) fn survives_gc_of(&self, key: &[u8], commit_ts: Timestamp) -> bool {
         let newest = self.find(key).ok().and_then(|at| self.rows[at].newest());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }
 
     pub(super) fn lock(&mut self, key: &[u8]) {
-        let at = self.row(key);
+        let at = self.find_or_insert_row(key);
         self.rows[at].is_locked = true;
     }
 

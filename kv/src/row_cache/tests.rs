@@ -80,7 +80,7 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
 }
 
 fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
-    for key in (0..KEYS).map(key).filter(|key| cache.holding(key).is_some()) {
+    for key in (0..KEYS).map(key).filter(|key| cache.segment_containing(key).is_some()) {
         let same_row_since = cache.latest(&key).and_then(|latest| latest.same_row_since);
         assert!(same_row_since.is_none_or(|since| reader.row_end(&key, since).unwrap().is_none()), "{key:?}");
         let (newest, value) = (reader.newest(&key).unwrap(), reader.get(&key, Timestamp::MAX).unwrap());

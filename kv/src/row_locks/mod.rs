@@ -129,12 +129,12 @@ pub struct Grant {
 
 /// The lock holders and waiters of one row. The entry is removed when it has neither.
 #[derive(Debug, Default)]
-struct Row {
+struct RowLockState {
     holders: SmallVec<[LockHolder; 1]>,
     /// The waiting lock requests, in arrival order.
     queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.
-    refreshed: Instant,
+    refreshed_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -142,16 +142,16 @@ struct LockHolder {
     owner: Timestamp,
     mode: RowLockMode,
     /// The region and term in which the lock was first requested.
-    place: LockScope,
+    scope: LockScope,
 }
 
 #[derive(Debug)]
 struct Owner {
-    until: Instant,
+    expires_at: Instant,
     label: Bytes,
     /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
     /// whenever this transaction waits.
-    twin: Timestamp,
+    paired_start_ts: Timestamp,
     /// How many lock downgrades the transaction had sent before its latest lock request. If one of these downgrades
     /// arrives late, the store ignores it, so that it cannot weaken the newer lock.
     downgrades: u64,
@@ -159,13 +159,20 @@ struct Owner {
     keys: HashSet<Bytes>,
     /// Set while the transaction waits for other transactions to end, instead of for a row lock. Holds the locked row
     /// for which the wait is reported, and the start timestamps of the awaited transactions.
-    behind: Option<(Bytes, Vec<Timestamp>)>,
+    awaited_txns: Option<(Bytes, Vec<Timestamp>)>,
 }
 
 impl Owner {
     /// Creates the entry of a transaction that has no locks yet. It expires at `until`.
-    fn until(until: Instant) -> Self {
-        Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: HashSet::new(), behind: None }
+    fn expiring_at(until: Instant) -> Self {
+        Owner {
+            expires_at: until,
+            label: Bytes::new(),
+            paired_start_ts: Timestamp::ZERO,
+            downgrades: 0,
+            keys: HashSet::new(),
+            awaited_txns: None,
+        }
     }
 }
 
@@ -174,10 +181,10 @@ impl Owner {
 pub struct RowLocks {
     /// The holders and waiters of each row, by key. The iteration order of this map and of [`Owner::keys`] differs
     /// between runs, so methods that list keys sort them.
-    rows: HashMap<Bytes, Row>,
+    rows: HashMap<Bytes, RowLockState>,
     owners: BTreeMap<Timestamp, Owner>,
     packs: Vec<packs::LockPack>,
-    swept: Instant,
+    last_sweep: Instant,
     /// This store's recent region splits, oldest first: the region and term of the parent, and of the new region.
     splits: VecDeque<(LockScope, LockScope)>,
 }
@@ -215,18 +222,18 @@ impl RowLocks {
         self.sweep(now);
         self.release_expired(claim.owner, now, grants);
         let LockRequest { owner, mode, until, label, twin, downgrades } = claim;
-        let (part, is_full) = (LockHolder { owner, mode, place }, self.rows.len() >= MAX_ROWS);
+        let (part, is_full) = (LockHolder { owner, mode, scope: place }, self.rows.len() >= MAX_ROWS);
         let claimed = match self.rows.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
-            Entry::Vacant(free) => free.insert(Row::default()).claim(part),
+            Entry::Vacant(free) => free.insert(RowLockState::default()).acquire_or_enqueue(part),
             Entry::Occupied(_) => {
-                self.refresh(key, Some(place), now, grants);
-                self.rows.entry(key.clone()).or_default().claim(part)
+                self.remove_expired(key, Some(place), now, grants);
+                self.rows.entry(key.clone()).or_default().acquire_or_enqueue(part)
             }
         };
-        let entry = self.owners.entry(owner).or_insert_with(|| Owner::until(until));
-        entry.until = entry.until.max(until);
-        (entry.label, entry.twin) = (label, twin);
+        let entry = self.owners.entry(owner).or_insert_with(|| Owner::expiring_at(until));
+        entry.expires_at = entry.expires_at.max(until);
+        (entry.label, entry.paired_start_ts) = (label, twin);
         entry.downgrades = entry.downgrades.max(downgrades);
         entry.keys.insert(key.clone());
         claimed
@@ -253,9 +260,9 @@ impl RowLocks {
         let part = row.holders.swap_remove(at);
         row.queue.retain(|waiting| waiting.owner != claimant);
         row.queue.insert(0, part);
-        row.holders.push(LockHolder { owner: holder, mode: RowLockMode::KeyWrite, place: part.place });
-        let entry = self.owners.entry(holder).or_insert_with(|| Owner::until(until));
-        entry.until = entry.until.max(until);
+        row.holders.push(LockHolder { owner: holder, mode: RowLockMode::KeyWrite, scope: part.scope });
+        let entry = self.owners.entry(holder).or_insert_with(|| Owner::expiring_at(until));
+        entry.expires_at = entry.expires_at.max(until);
         entry.keys.insert(key.clone());
     }
 
@@ -268,7 +275,7 @@ impl RowLocks {
                 if entry.keys.is_empty() {
                     self.owners.remove(&owner);
                 }
-                self.drop_parts(key, |part| part.owner == owner, &mut grants);
+                self.remove_holders_and_waiters(key, |part| part.owner == owner, &mut grants);
             }
         }
         self.drop_packs(owner);
@@ -295,14 +302,14 @@ impl RowLocks {
     pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
         let row = self.rows.get_mut(key)?;
         let claim = *row.queue.iter().find(|part| part.owner == owner && !row.is_blocked_by_holder(part))?;
-        row.admit(claim);
+        row.promote_to_holder(claim);
         Some(Grant { owner, key: key.clone() })
     }
 
     /// Returns whether `owner` holds the row `key` while it waits for other transactions to end. See
     /// [`RowLocks::wait_behind`].
     pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
-        self.owners.get(&owner).and_then(|entry| entry.behind.as_ref()).is_some_and(|(at, _)| at == key)
+        self.owners.get(&owner).and_then(|entry| entry.awaited_txns.as_ref()).is_some_and(|(at, _)| at == key)
     }
 
     /// Cancels the owner's waiting request for a row. If the request was an upgrade, the weaker lock stays. Returns the
@@ -313,7 +320,7 @@ impl RowLocks {
         row.queue.retain(|part| part.owner != owner);
         let holds = row.holders.iter().any(|part| part.owner == owner);
         if !holds {
-            self.forget(owner, key);
+            self.remove_owner_key(owner, key);
         }
         self.grant_waiters(key, &mut grants);
         grants
@@ -322,20 +329,20 @@ impl RowLocks {
     /// Records, for deadlock detection, that `owner` holds the row `key` and waits for the transactions `others` to
     /// end. They need not have locks on this store. Returns `false` if `owner` does not hold the row.
     pub fn wait_behind(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, who: Waiter) -> bool {
-        let holds = |row: &Row| row.holders.iter().any(|part| part.owner == owner);
+        let holds = |row: &RowLockState| row.holders.iter().any(|part| part.owner == owner);
         if !self.rows.get(key).is_some_and(holds) {
             return false;
         }
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
-        entry.behind = Some((key.clone(), others));
-        (entry.label, entry.twin) = (who.label, who.twin);
+        entry.awaited_txns = Some((key.clone(), others));
+        (entry.label, entry.paired_start_ts) = (who.label, who.twin);
         true
     }
 
     /// Records that `owner` no longer waits for other transactions to end. Undoes `wait_behind`.
     pub fn go_on(&mut self, owner: Timestamp) {
         if let Some(entry) = self.owners.get_mut(&owner) {
-            entry.behind = None;
+            entry.awaited_txns = None;
         }
     }
 
@@ -344,7 +351,7 @@ impl RowLocks {
         let mut grants = Vec::new();
         self.release_expired(owner, now, &mut grants);
         if let Some(entry) = self.owners.get_mut(&owner) {
-            entry.until = entry.until.max(until);
+            entry.expires_at = entry.expires_at.max(until);
         }
         grants
     }
@@ -352,7 +359,7 @@ impl RowLocks {
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
     /// because other transactions may have written the rows since.
     fn release_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
-        let dead = self.owners.get(&owner).filter(|entry| entry.until <= now);
+        let dead = self.owners.get(&owner).filter(|entry| entry.expires_at <= now);
         if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
             grants.extend(self.release(owner, &keys));
         }
@@ -384,7 +391,7 @@ impl RowLocks {
 
     /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `place`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
-        let is_held = |part: &LockHolder| part.owner == owner && part.place == place;
+        let is_held = |part: &LockHolder| part.owner == owner && part.scope == place;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
     }
 
@@ -419,20 +426,20 @@ impl RowLocks {
     }
 
     fn is_alive(&self, owner: Timestamp, now: Instant) -> bool {
-        self.owners.get(&owner).is_some_and(|entry| entry.until > now)
+        self.owners.get(&owner).is_some_and(|entry| entry.expires_at > now)
     }
 
     /// Removes a row's expired holders and waiters. If `place` gives the current region and Raft term, this also
     /// removes the locks granted in other terms. Waiters from other terms stay queued.
-    fn refresh(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
+    fn remove_expired(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
         let is_crowded = row.holders.len() + row.queue.len() > CROWD;
-        if is_crowded && now.since(row.refreshed) < CROWD_REFRESH && !row.holders.iter().any(|part| stale(&part)) {
+        if is_crowded && now.since(row.refreshed_at) < CROWD_REFRESH && !row.holders.iter().any(|part| stale(&part)) {
             return;
         }
-        row.refreshed = now;
-        let dead = |part: &&LockHolder| self.owners.get(&part.owner).is_none_or(|entry| entry.until <= now);
+        row.refreshed_at = now;
+        let dead = |part: &&LockHolder| self.owners.get(&part.owner).is_none_or(|entry| entry.expires_at <= now);
         let holders: Vec<Timestamp> = row.holders.iter().filter(|p| dead(p) || stale(p)).map(|p| p.owner).collect();
         let waiting: Vec<Timestamp> = row.queue.iter().filter(dead).map(|part| part.owner).collect();
         if holders.is_empty() && waiting.is_empty() {
@@ -441,16 +448,16 @@ impl RowLocks {
         row.holders.retain(|part| !holders.contains(&part.owner));
         row.queue.retain(|part| !waiting.contains(&part.owner));
         for part in &mut row.queue {
-            part.place = place.unwrap_or(part.place);
+            part.scope = place.unwrap_or(part.scope);
         }
         let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|part| part.owner == *owner);
         let departed_owners: Vec<Timestamp> =
             holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
-        departed_owners.into_iter().for_each(|owner| self.forget(owner, key));
+        departed_owners.into_iter().for_each(|owner| self.remove_owner_key(owner, key));
         self.grant_waiters(key, grants);
     }
 
-    fn forget(&mut self, owner: Timestamp, key: &Bytes) {
+    fn remove_owner_key(&mut self, owner: Timestamp, key: &Bytes) {
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.keys.remove(key);
             if entry.keys.is_empty() {
@@ -460,7 +467,12 @@ impl RowLocks {
         self.drop_packs(owner);
     }
 
-    fn drop_parts(&mut self, key: &Bytes, is_dropped: impl Fn(&LockHolder) -> bool, grants: &mut Vec<Grant>) {
+    fn remove_holders_and_waiters(
+        &mut self,
+        key: &Bytes,
+        is_dropped: impl Fn(&LockHolder) -> bool,
+        grants: &mut Vec<Grant>,
+    ) {
         let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
         let row = entry.get_mut();
         row.holders.retain(|part| !is_dropped(part));
@@ -484,11 +496,11 @@ impl RowLocks {
     /// Removes the locks of all expired transactions, at most once per `SWEEP`. Otherwise a lock on a row that is never
     /// requested again would stay forever, for example after the store has lost the region's leadership.
     pub fn sweep(&mut self, now: Instant) {
-        if now.since(self.swept) < SWEEP {
+        if now.since(self.last_sweep) < SWEEP {
             return;
         }
-        self.swept = now;
-        let dead = |entry: &&Owner| entry.until <= now;
+        self.last_sweep = now;
+        let dead = |entry: &&Owner| entry.expires_at <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
         // Skip rows that have a live waiter, because this sweep has no way to wake it. The waiter's next poll removes
         // the expired locks instead.
@@ -496,7 +508,7 @@ impl RowLocks {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| !waited_for(key)).collect();
-        keys.iter().for_each(|key| self.refresh(key, None, now, &mut Vec::new()));
+        keys.iter().for_each(|key| self.remove_expired(key, None, now, &mut Vec::new()));
         self.rows.shrink_to(2 * self.rows.len());
     }
 }
@@ -505,12 +517,12 @@ impl LockHolder {
     /// Returns whether the lock is from another Raft term of the current region `place`, and therefore void. Terms of
     /// different regions cannot be compared, so a lock from before a split or merge does not count as stale.
     fn is_stale(&self, place: LockScope) -> bool {
-        self.place.region == place.region && self.place.term != place.term
+        self.scope.region == place.region && self.scope.term != place.term
     }
 }
 
-impl Row {
-    fn claim(&mut self, claim: LockHolder) -> AcquireOutcome {
+impl RowLockState {
+    fn acquire_or_enqueue(&mut self, claim: LockHolder) -> AcquireOutcome {
         let LockHolder { owner, mode, .. } = claim;
         if let Some(holder) = self.holders.iter().find(|part| part.owner == owner)
             && holder.mode >= mode
@@ -519,7 +531,7 @@ impl Row {
         }
         let is_blocked = self.is_blocked_by_holder(&claim);
         if !is_blocked && self.queue.is_empty() {
-            self.admit(claim);
+            self.promote_to_holder(claim);
             return AcquireOutcome::Held;
         }
         match self.queue.iter_mut().find(|part| part.owner == owner) {
@@ -547,18 +559,18 @@ impl Row {
                 passed.push(claim);
                 continue;
             }
-            self.admit(claim);
+            self.promote_to_holder(claim);
             granted.push(claim.owner);
         }
         granted
     }
 
     /// Moves a lock request from the queue to the holders.
-    fn admit(&mut self, mut claim: LockHolder) {
+    fn promote_to_holder(&mut self, mut claim: LockHolder) {
         self.queue.retain(|part| part.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.
         if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
-            claim.place = self.holders.swap_remove(at).place;
+            claim.scope = self.holders.swap_remove(at).scope;
         }
         self.holders.push(claim);
     }

@@ -51,7 +51,7 @@ impl RowLocks {
         if self.rows.contains_key(anchor) {
             return self.holds(anchor, owner, place, now);
         }
-        let is_own = |part: &LockHolder| (part.owner, part.mode, part.place) == (owner, mode, place);
+        let is_own = |part: &LockHolder| (part.owner, part.mode, part.scope) == (owner, mode, place);
         let is_held = |key: &Bytes| self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_own));
         let packed: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
         let has_room = self.packs.len() < MAX_PACKS && packed + keys.len() <= MAX_PACKED_ROWS;
@@ -64,7 +64,7 @@ impl RowLocks {
         // Copy the keys, so that they do not keep the request's buffer alive.
         let (anchor, range) =
             (Bytes::copy_from_slice(anchor), KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
-        self.rows.entry(anchor.clone()).or_default().admit(LockHolder { owner, mode, place });
+        self.rows.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope: place });
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {

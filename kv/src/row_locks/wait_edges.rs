@@ -62,7 +62,7 @@ impl RowLocks {
     /// Transitive edges are left out. For example, if T3 queues behind T2 and T2 requests a mode at least as strong, T3
     /// gets an edge to T2 but none to the row's holders.
     pub fn waits(&self) -> Vec<WaitEdge> {
-        let mut waits = self.waits_behind();
+        let mut waits = self.txn_wait_edges();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
             order.sort_by_cached_key(|part| !row.is_upgrade(part));
@@ -106,7 +106,8 @@ impl RowLocks {
         waits.retain(|wait| asks(wait.waiter, &wait.key));
         let waiters: BTreeSet<Timestamp> = waits.iter().map(|wait| wait.waiter).collect();
         for waiter in waiters {
-            let twin = self.owners.get(&waiter).map(|entry| entry.twin).filter(|twin| *twin != Timestamp::ZERO);
+            let twin =
+                self.owners.get(&waiter).map(|entry| entry.paired_start_ts).filter(|twin| *twin != Timestamp::ZERO);
             if let Some(twin) = twin {
                 waits.push(WaitEdge {
                     waiter: twin,
@@ -120,10 +121,10 @@ impl RowLocks {
         waits
     }
 
-    fn waits_behind(&self) -> Vec<WaitEdge> {
+    fn txn_wait_edges(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         for (waiter, owner) in &self.owners {
-            let Some((key, others)) = &owner.behind else { continue };
+            let Some((key, others)) = &owner.awaited_txns else { continue };
             let wait = |holder: &Timestamp| WaitEdge {
                 waiter: *waiter,
                 holder: *holder,

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use proto::wire::{OutliveResponse, RegionError, RequestHeader, kv_response::Body};
 use tokio::sync::Notify;
 
-use super::{Call, read::reply};
+use super::{RequestContext, read::reply};
 use crate::{Reply, planted::Planted};
 
 /// The process that sent a request: its store and boot id.
@@ -37,59 +37,59 @@ impl From<&RequestHeader> for Caller {
 #[derive(Default)]
 struct State {
     /// The latest boot id that each store has announced.
-    latest: BTreeMap<u64, u64>,
+    latest_boot_ids: BTreeMap<u64, u64>,
     /// For each calling process, the number of its writes that hold latches. Entries are removed only when the caller's
     /// node has restarted.
-    writing: BTreeMap<Caller, usize>,
+    running_writes: BTreeMap<Caller, usize>,
 }
 
 impl State {
     fn has_ended(&self, caller: Caller) -> bool {
-        self.latest.get(&caller.store).is_some_and(|latest| caller.boot < *latest)
+        self.latest_boot_ids.get(&caller.store).is_some_and(|latest| caller.boot < *latest)
     }
 }
 
 /// Counts the running writes of each calling process, and refuses writes from processes that have ended.
 #[derive(Default)]
-pub(super) struct Callers {
+pub(super) struct CallerRegistry {
     state: Mutex<State>,
-    ended: Notify,
+    write_ended: Notify,
 }
 
 /// Counts one write as running for the process that sent it. The guard is created once the write has its latches, and
 /// dropped once the write is applied or has failed for good.
 pub(super) struct WriteGuard {
-    callers: Arc<Callers>,
+    callers: Arc<CallerRegistry>,
     caller: Caller,
 }
 
-impl Callers {
+impl CallerRegistry {
     /// Registers a write. Returns `None` if the caller's process has ended.
     fn begin(self: &Arc<Self>, caller: Caller, serves_replaced_gateway: bool) -> Option<WriteGuard> {
         let mut state = self.state.lock();
         if state.has_ended(caller) && !serves_replaced_gateway {
             return None;
         }
-        *state.writing.entry(caller).or_default() += 1;
+        *state.running_writes.entry(caller).or_default() += 1;
         Some(WriteGuard { callers: self.clone(), caller })
     }
 
     /// Records that the node of `caller` has restarted, and waits for the running writes of its earlier processes.
-    async fn outlived(&self, caller: Caller) {
+    async fn fence_previous_processes(&self, caller: Caller) {
         let latest = {
             let mut state = self.state.lock();
-            let latest = state.latest.entry(caller.store).or_default();
+            let latest = state.latest_boot_ids.entry(caller.store).or_default();
             *latest = caller.boot.max(*latest);
             *latest
         };
         let earlier = Caller { boot: 0, ..caller }..Caller { boot: latest, ..caller };
         loop {
-            let ended = self.ended.notified();
+            let ended = self.write_ended.notified();
             let mut ended = std::pin::pin!(ended);
             // Register for the notification before the check, so that a write that ends in between is not missed.
             ended.as_mut().enable();
             {
-                let writing = &mut self.state.lock().writing;
+                let writing = &mut self.state.lock().running_writes;
                 writing.retain(|caller, count| *count > 0 || !earlier.contains(caller));
                 if writing.range(earlier.clone()).next().is_none() {
                     return;
@@ -104,29 +104,32 @@ impl Drop for WriteGuard {
     fn drop(&mut self) {
         let ended = {
             let mut state = self.callers.state.lock();
-            if let Some(count) = state.writing.get_mut(&self.caller) {
+            if let Some(count) = state.running_writes.get_mut(&self.caller) {
                 *count -= 1;
             }
             state.has_ended(self.caller)
         };
         if ended {
-            self.callers.ended.notify_waiters();
+            self.callers.write_ended.notify_waiters();
         }
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Handles a restarted node's announcement: refuses new writes of its earlier processes, and waits for running
     /// ones.
-    pub(super) async fn outlive(&self) -> Result<Reply, RegionError> {
-        self.before_deadline("waiting for writes of earlier processes", self.inner.callers.outlived(self.caller))
-            .await?;
+    pub(super) async fn handle_node_restart(&self) -> Result<Reply, RegionError> {
+        self.before_deadline(
+            "waiting for writes of earlier processes",
+            self.inner.callers.fence_previous_processes(self.caller),
+        )
+        .await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 
     /// Registers a write once it holds its latches. Fails if the sending process has since been replaced by a restart.
     pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
-        let serves_replaced_gateway = self.inner.plant.has(Planted::ServeReplacedGateway);
+        let serves_replaced_gateway = self.inner.planted_bug.has(Planted::ServeReplacedGateway);
         self.inner.callers.begin(self.caller, serves_replaced_gateway).ok_or_else(|| {
             let Caller { store, boot } = self.caller;
             let message = format!("start {boot} of store {store} has ended: a later one runs in its place");
@@ -143,17 +146,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_later_process_waits_for_writes_that_have_begun_and_keeps_the_others_out() {
-        let callers = Arc::new(Callers::default());
+        let callers = Arc::new(CallerRegistry::default());
         let [first, second, other] = [(1, 1), (1, 2), (2, 1)].map(|(store, boot)| Caller { store, boot });
         let idle = callers.begin(first, false).expect("it lives");
         drop(idle);
         let _other = callers.begin(other, false).expect("it lives");
         let begun = callers.begin(first, false).expect("it lives");
-        let mut outlived = std::pin::pin!(callers.outlived(second));
+        let mut outlived = std::pin::pin!(callers.fence_previous_processes(second));
         assert!(poll!(outlived.as_mut()).is_pending(), "it may still be carried out");
         assert!(callers.begin(first, false).is_none() && callers.begin(second, false).is_some());
         drop(begun);
         assert!(poll!(outlived.as_mut()).is_ready());
-        assert!(callers.outlived(second).now_or_never().is_some() && callers.begin(other, false).is_some());
+        assert!(
+            callers.fence_previous_processes(second).now_or_never().is_some() && callers.begin(other, false).is_some()
+        );
     }
 }

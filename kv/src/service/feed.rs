@@ -10,7 +10,7 @@ use proto::{
 };
 use raftstore::{RegionSnapshot, ReplicaView, Role, Target, engine::Snapshot};
 
-use super::{Call, read::reply};
+use super::{RequestContext, read::reply};
 use crate::{
     Reply,
     feed::{FeedQuery, lock_index::LockHints, page::PageReader, range_set::RangeSet},
@@ -34,7 +34,7 @@ struct LedRegion {
     voters: Vec<u64>,
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
         let response = self.feed_response(&FeedQuery::from(request)).await?;
         let refused = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
@@ -51,17 +51,17 @@ impl Call<'_> {
             RegionId(0) => self.store_feed(query).await,
             _ => self.region_feed(query).await?,
         };
-        Ok(self.check_age(query.since).await?.and_then(|()| response.map_err(KeyError::from)))
+        Ok(self.check_safe_point(query.since).await?.and_then(|()| response.map_err(KeyError::from)))
     }
 
     /// Keeps the index of recent writes at its full size, and tells it how old the data is that it has not seen.
     async fn activate_feed_index(&self) -> Result<(), RegionError> {
         let index = &self.inner.caches.feed;
         index.lock().activate(self.inner.clock.now());
-        let token = index.lock().unknown_bounds();
+        let token = index.lock().unknown_bounds_token();
         if let Some(token) = token {
             let fresh = self.fresh_timestamp().await?;
-            index.lock().bound(token, fresh);
+            index.lock().set_unknown_bounds(token, fresh);
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ impl Call<'_> {
         // only while it stays the leader.
         let RegionSnapshot { region, term, .. } = self.snapshot().await?;
         let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
-        self.before_deadline("waiting for a write in flight", self.writes_ended(query, &ranges)).await?;
+        self.before_deadline("waiting for a write in flight", self.wait_for_writes(query, &ranges)).await?;
         let locks = self.lock_hints(query, &ranges).await;
         let snapshot = self.snapshot().await?;
         if snapshot.term != term {
@@ -96,7 +96,7 @@ impl Call<'_> {
         let ranges = RangeSet::from_iter(
             led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)),
         );
-        let writes_ended = pin!(self.writes_ended(query, &ranges));
+        let writes_ended = pin!(self.wait_for_writes(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
             led_regions.retain(|led_region| {
                 self.inner.concurrency.in_flight_in(&led_region.view.region.range, query.until).is_none()
@@ -112,7 +112,8 @@ impl Call<'_> {
         let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
         for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
             (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);
-            if let Some(child) = view.split_off.last().filter(|_| self.inner.plant.has(Planted::FeedIgnoresSplit)) {
+            if let Some(child) = view.split_off.last().filter(|_| self.inner.planted_bug.has(Planted::FeedIgnoresSplit))
+            {
                 page.range = Some((&KeyRange::new(view.region.range.start.clone(), child.range.end.clone())).into());
             }
         }
@@ -134,7 +135,7 @@ impl Call<'_> {
     }
 
     /// Completes when `ranges` have no write in flight that may commit at or below the query's `until`.
-    async fn writes_ended(&self, query: &FeedQuery, ranges: &RangeSet) {
+    async fn wait_for_writes(&self, query: &FeedQuery, ranges: &RangeSet) {
         let ranges = Vec::from_iter(ranges.iter());
         for range in &ranges {
             while let Some(write) = self.inner.concurrency.in_flight_in(range, query.until) {
@@ -145,7 +146,7 @@ impl Call<'_> {
 
     /// Waits briefly for the small transactions that have locks in `ranges`, and returns where locks may be left.
     async fn lock_hints(&self, query: &FeedQuery, ranges: &RangeSet) -> LockHints {
-        if self.inner.plant.has(Planted::FeedPassesLocks) {
+        if self.inner.planted_bug.has(Planted::FeedPassesLocks) {
             return LockHints::default();
         }
         let index = &self.inner.caches.feed;
@@ -175,7 +176,7 @@ impl Call<'_> {
         let versions = index.lock().version_hints(query);
         let mut reader = PageReader::new(locks, snapshot, &versions, query, limits);
         let pages = regions.iter().map(|range| reader.read_region(range)).collect::<Result<Vec<_>, _>>()?;
-        index.lock().locks().narrow_extents(reader.finish());
+        index.lock().locks().narrow_extents(reader.into_extent_scans());
         Ok(pages)
     }
 }

@@ -34,8 +34,8 @@ use raftstore::RegionSnapshot;
 use crate::{Reply, planted::Planted};
 
 use super::{
-    Call, Service, check_keys,
-    read::{bypassed_locks, get_refused, reply, scan_refused},
+    RequestContext, Service, check_keys,
+    read::{bypassed_locks, get_error_reply, reply, scan_error_reply},
 };
 
 /// How far the timestamp published for follower reads lags behind PD's time. Without the lag, publishing it would push
@@ -62,26 +62,26 @@ impl Service {
         loop {
             self.inner.clock.sleep(EVERY).await;
             self.inner.caches.feed.lock().expire(self.inner.clock.now());
-            self.resolve_past().await;
+            self.advance_resolved_ts().await;
         }
     }
 
-    async fn resolve_past(&self) {
+    async fn advance_resolved_ts(&self) {
         let inner = &self.inner;
         let led_regions = inner.store.led_awake();
         if led_regions.is_empty() {
             return;
         }
-        let unknown_bounds = inner.caches.feed.lock().unknown_bounds();
+        let unknown_bounds = inner.caches.feed.lock().unknown_bounds_token();
         // Without PD the timestamp cannot advance.
-        let Ok(now) = inner.pd_time.fresh().await else { return };
+        let Ok(now) = inner.pd_time.fresh_ts().await else { return };
         if let Some(token) = unknown_bounds {
-            inner.caches.feed.lock().bound(token, now);
+            inner.caches.feed.lock().set_unknown_bounds(token, now);
         }
-        led_regions.iter().for_each(|region| inner.caches.feed.lock().separate(&region.range));
+        led_regions.iter().for_each(|region| inner.caches.feed.lock().split_zones_at(&region.range));
         let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
-        let ts = if inner.plant.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
-        let announced = !inner.plant.has(Planted::ResolveWithoutMaxTs);
+        let ts = if inner.planted_bug.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
+        let announced = !inner.planted_bug.has(Planted::ResolveWithoutMaxTs);
         if announced {
             inner.concurrency.raise(ts);
         }
@@ -95,14 +95,14 @@ impl Service {
 
     /// Returns the counters of follower reads.
     pub fn past_reads(&self) -> &FollowerReads {
-        &self.inner.past
+        &self.inner.follower_reads
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Lets the region's followers serve reads at `read_ts`, to which `max_ts` has been raised. Does nothing while a
     /// write in flight may commit at or below it; the caller's next read asks again.
-    pub(super) fn publish(&self, read_ts: Timestamp) {
+    pub(super) fn publish_read_ts(&self, read_ts: Timestamp) {
         if let Some(region) = self.inner.store.leased(&self.target)
             && self.inner.concurrency.in_flight_in(&region.range, read_ts).is_none()
         {
@@ -112,18 +112,20 @@ impl Call<'_> {
 
     /// Serves a get as a follower read. Returns `None` if that is not possible but this store may be the leader, so
     /// that the caller serves it as a leader read.
-    pub(super) async fn get_past(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
+    pub(super) async fn follower_get(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
-        let Some(snapshot) = self.past_snapshot(read_ts) else { return self.for_the_leader() };
+        let Some(snapshot) = self.follower_snapshot(read_ts) else { return self.fall_back_to_leader() };
         check_keys(&snapshot.region, request.keys.iter().map(|k| k.as_ref()))?;
-        if let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(Some(get_refused(refused)));
+        if let Err(refused) = self.check_safe_point(read_ts).await? {
+            return Ok(Some(get_error_reply(refused)));
         }
         let seen = bypassed_locks(request.own, request.passed.clone());
         match self.read_keys(&snapshot, request.keys.clone(), Vec::new(), read_ts, &seen) {
-            Ok(Ok(pairs)) => Ok(Some(self.of_the_past(reply(Body::Get(GetResponse { pairs, ..Default::default() }))))),
-            Ok(Err(_locked)) => self.for_the_leader_to_clear(),
-            Err(fault) => Ok(Some(get_refused(fault.into()))),
+            Ok(Ok(pairs)) => {
+                Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
+            }
+            Ok(Err(_locked)) => self.fall_back_on_lock(),
+            Err(fault) => Ok(Some(get_error_reply(fault.into()))),
         }
     }
 
@@ -143,52 +145,52 @@ impl Call<'_> {
         Ok(reply)
     }
 
-    /// Serves a scan as a follower read. Like [`Self::get_past`], returns `None` if the caller must serve it as a
+    /// Serves a scan as a follower read. Like [`Self::follower_get`], returns `None` if the caller must serve it as a
     /// leader read instead.
-    pub(super) async fn scan_past(
+    pub(super) async fn follower_scan(
         &self,
         range: &KeyRange,
         request: &ScanRequest,
     ) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
-        let watch = self.watch(range, request);
-        let Some(snapshot) = self.past_snapshot(read_ts) else { return self.for_the_leader() };
+        let watch = self.watch_writes(range, request);
+        let Some(snapshot) = self.follower_snapshot(read_ts) else { return self.fall_back_to_leader() };
         if !snapshot.region.range.covers(range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        if let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(Some(scan_refused(refused)));
+        if let Err(refused) = self.check_safe_point(read_ts).await? {
+            return Ok(Some(scan_error_reply(refused)));
         }
-        let page = self.page_through_blocks(watch, &snapshot, range, request);
+        let page = self.scan_page_via_blocks(watch, &snapshot, range, request);
         let locked = |error: &KeyError| matches!(error.kind, Some(key_error::Kind::Locked(_)));
         match &page.response.body {
-            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(locked) => self.for_the_leader_to_clear(),
-            _ => Ok(Some(self.of_the_past(page))),
+            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(locked) => self.fall_back_on_lock(),
+            _ => Ok(Some(self.mark_as_follower_read(page))),
         }
     }
 
-    pub(super) fn past_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
+    pub(super) fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
         let snapshot = self.inner.store.past_snapshot(&self.target, at);
         if snapshot.is_none() {
-            self.inner.past.behind.fetch_add(1, Ordering::Relaxed);
+            self.inner.follower_reads.behind.fetch_add(1, Ordering::Relaxed);
         }
         snapshot
     }
 
-    pub(super) fn of_the_past(&self, mut reply: Reply) -> Reply {
-        self.inner.past.served.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn mark_as_follower_read(&self, mut reply: Reply) -> Reply {
+        self.inner.follower_reads.served.fetch_add(1, Ordering::Relaxed);
         reply.response.of_the_past = true;
         reply
     }
 
-    pub(super) fn for_the_leader_to_clear(&self) -> Result<Option<Reply>, RegionError> {
-        self.inner.past.locked.fetch_add(1, Ordering::Relaxed);
-        self.for_the_leader()
+    pub(super) fn fall_back_on_lock(&self) -> Result<Option<Reply>, RegionError> {
+        self.inner.follower_reads.locked.fetch_add(1, Ordering::Relaxed);
+        self.fall_back_to_leader()
     }
 
     /// Called when a read cannot be served as a follower read. If this store may be the leader, returns `None`, and the
     /// caller serves a normal leader read. Otherwise fails with the region error that redirects the client.
-    pub(super) fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
+    pub(super) fn fall_back_to_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),
             Some(Ok(_)) | None => Ok(None),

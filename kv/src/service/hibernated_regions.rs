@@ -13,21 +13,21 @@ use raftstore::{ReplicaStatus, Role};
 
 use crate::{Reply, mvcc::Reader};
 
-use super::{Call, read::reply};
+use super::{RequestContext, read::reply};
 
 /// Maximum number of lock records examined for one request. Regions that the scan does not reach are not reported as
 /// free of old locks.
 const MAX_LOCKS_VISITED: usize = 100_000;
 
-impl Call<'_> {
-    pub(super) async fn sleepers(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
+impl RequestContext<'_> {
+    pub(super) async fn report_hibernated_regions(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
         let safe_point = Timestamp(request.started_before);
         let answer = |response| reply(Body::Sleepers(response));
         if let Err(refused) = self.check_timestamp(safe_point).await? {
             return Ok(answer(SleepersResponse { error: Some(refused), ..Default::default() }));
         }
         self.inner.safe_point.raise(safe_point);
-        self.before_deadline("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
+        self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point)).await?;
         let (replicas, engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
         let older = Reader::new(&*engine)
             .locks_where(&KeyRange::default(), MAX_LOCKS_VISITED, |lock| lock.start_ts < safe_point);
@@ -44,13 +44,13 @@ impl Call<'_> {
         };
         let sleeps = |r: &&ReplicaStatus| r.view.asleep && r.view.role == Role::Leader && r.view.serves;
         let is_clear = |r: &&ReplicaStatus| seen(&r.view.region.range) && !holds_one(&r.view.region.range);
-        let clear = replicas.iter().filter(sleeps).filter(is_clear).map(clear_region).collect();
+        let clear = replicas.iter().filter(sleeps).filter(is_clear).map(lock_free_region_report).collect();
         let term = |r: &ReplicaStatus| ReplicaTerm { region_id: r.view.region.id.0, term: r.view.term.0 };
         Ok(answer(SleepersResponse { clear, terms: replicas.iter().map(term).collect(), error: None }))
     }
 }
 
-fn clear_region(replica: &ReplicaStatus) -> ClearRegion {
+fn lock_free_region_report(replica: &ReplicaStatus) -> ClearRegion {
     let region = &replica.view.region;
     let voters = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
     ClearRegion {

@@ -15,19 +15,19 @@ pub(super) struct LatchTable {
 
 struct State {
     latches: Latches,
-    waiting: BTreeMap<CommandId, oneshot::Sender<()>>,
+    waiters: BTreeMap<CommandId, oneshot::Sender<()>>,
     next: CommandId,
 }
 
 /// A command's latches, held or queued for. Dropping it releases them.
 pub(super) struct LatchGuard {
-    turns: Arc<LatchTable>,
+    table: Arc<LatchTable>,
     id: CommandId,
 }
 
 impl LatchTable {
     pub(super) fn new() -> Arc<Self> {
-        let state = State { latches: Latches::default(), waiting: BTreeMap::new(), next: 1 };
+        let state = State { latches: Latches::default(), waiters: BTreeMap::new(), next: 1 };
         Arc::new(LatchTable { state: Mutex::new(state) })
     }
 
@@ -46,12 +46,12 @@ impl LatchTable {
             let mut state = self.state.lock();
             let id = state.next;
             state.next += 1;
-            let turn = LatchGuard { turns: self.clone(), id };
+            let turn = LatchGuard { table: self.clone(), id };
             if acquire(&mut state.latches, id) {
                 return turn;
             }
             let (call, come) = oneshot::channel();
-            state.waiting.insert(id, call);
+            state.waiters.insert(id, call);
             (turn, come)
         };
         // This cannot fail: the sender lives in the latch table until it has sent.
@@ -62,10 +62,10 @@ impl LatchTable {
 
 impl Drop for LatchGuard {
     fn drop(&mut self) {
-        let mut state = self.turns.state.lock();
-        state.waiting.remove(&self.id);
+        let mut state = self.table.state.lock();
+        state.waiters.remove(&self.id);
         for ready in state.latches.release(self.id) {
-            if let Some(call) = state.waiting.remove(&ready) {
+            if let Some(call) = state.waiters.remove(&ready) {
                 // The send fails if the command was cancelled. Its own `LatchGuard` then releases the latches.
                 let _ = call.send(());
             }

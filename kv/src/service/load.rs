@@ -12,9 +12,9 @@ use raftstore::RegionSnapshot;
 
 use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 
-use super::{Call, check_keys, read::reply};
+use super::{RequestContext, check_keys, read::reply};
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
         let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
@@ -34,7 +34,7 @@ impl Call<'_> {
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, [first, last])?;
-        if let Err(refused) = self.check_age(ts).await? {
+        if let Err(refused) = self.check_safe_point(ts).await? {
             return answer(Some(refused));
         }
         match self.evaluate_load(&snapshot, &request, &run, [first, last]) {

@@ -28,7 +28,7 @@ pub(super) struct RowLockTable {
     /// The number of locked rows. It is usually zero, which lets writes skip the mutex.
     count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
-    reporting: AtomicBool,
+    is_reporting: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -38,11 +38,11 @@ pub(super) struct RowLockTable {
 #[derive(Default)]
 struct State {
     locks: RowLocks,
-    waiting: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
+    waiters: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     next: u64,
     /// The regions whose row locks are being drained for a leader transfer (`quiesce.rs`). Each has the start timestamp
     /// of the youngest transaction that may still lock rows there.
-    gates: BTreeMap<RegionId, Timestamp>,
+    draining_regions: BTreeMap<RegionId, Timestamp>,
 }
 
 /// The channel that wakes a waiting request.
@@ -74,15 +74,15 @@ pub(super) enum LockAttempt {
 /// A request that waits in a row's lock queue. Dropping it does not remove the queue entry, so that the transaction
 /// keeps its position when it repeats the request.
 pub(super) struct LockWaiter {
-    rows: Arc<RowLockTable>,
-    name: (Timestamp, Bytes),
+    table: Arc<RowLockTable>,
+    waiter_key: (Timestamp, Bytes),
     id: u64,
-    woken: oneshot::Receiver<WakeReason>,
+    wake_receiver: oneshot::Receiver<WakeReason>,
 }
 
 /// Row locks to release once their transaction's proposal is applied.
 pub(super) struct ReleaseOnApply {
-    rows: Arc<RowLockTable>,
+    table: Arc<RowLockTable>,
     owner: Timestamp,
     keys: Vec<Bytes>,
 }
@@ -90,16 +90,24 @@ pub(super) struct ReleaseOnApply {
 impl RowLockTable {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
         let (state, count, reporting) = (Mutex::default(), AtomicUsize::new(0), AtomicBool::new(false));
-        Arc::new(RowLockTable { state, count, reporting, wait_counts: Default::default(), pd, clock, spawn })
+        Arc::new(RowLockTable {
+            state,
+            count,
+            is_reporting: reporting,
+            wait_counts: Default::default(),
+            pd,
+            clock,
+            spawn,
+        })
     }
 
     /// Changes the lock table, and wakes the requests that are granted as a result.
-    fn change<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Grant>) -> T) -> T {
+    fn update_and_wake<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Grant>) -> T) -> T {
         let mut state = self.state.lock();
         let mut grants = Vec::new();
         let result = change(&mut state, &mut grants);
         for Grant { owner, key } in grants {
-            if let Some(call) = state.waiting.remove(&(owner, key)) {
+            if let Some(call) = state.waiters.remove(&(owner, key)) {
                 // The send fails if the request has timed out. Its retry then finds the lock already granted.
                 let _ = call.sender.send(WakeReason::Granted);
             }
@@ -112,8 +120,8 @@ impl RowLockTable {
     pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: LockScope, claim: LockRequest) -> LockAttempt {
         let now = self.clock.now();
         let name = (claim.owner, key.clone());
-        let attempt = self.change(|state, grants| {
-            if state.gates.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
+        let attempt = self.update_and_wake(|state, grants| {
+            if state.draining_regions.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
                 return LockAttempt::Gated;
             }
             if let Some((_, anchor)) = state.locks.blocking_pack(key, claim.owner, claim.mode, place, now) {
@@ -128,8 +136,8 @@ impl RowLockTable {
                     let id = state.next;
                     // If the transaction has an earlier request waiting for this row, this replaces it. The earlier
                     // request's caller is told to retry.
-                    state.waiting.insert(name.clone(), WaiterHandle { id, sender });
-                    LockAttempt::Waits(LockWaiter { rows: self.clone(), name, id, woken })
+                    state.waiters.insert(name.clone(), WaiterHandle { id, sender });
+                    LockAttempt::Waits(LockWaiter { table: self.clone(), waiter_key: name, id, wake_receiver: woken })
                 }
             }
         });
@@ -142,7 +150,7 @@ impl RowLockTable {
     /// The transactions that hold a row of `range`, or wait for one.
     pub(super) fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
         let now = self.clock.now();
-        self.change(|state, _| {
+        self.update_and_wake(|state, _| {
             state.locks.sweep(now);
             state.locks.owners_in(range)
         })
@@ -151,27 +159,27 @@ impl RowLockTable {
     /// One step in draining a region's row locks for a leader transfer. Blocks new locks for transactions that are
     /// younger than all current lock owners. Returns `true` if the region has no owners left; then it blocks all new
     /// locks.
-    pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
+    pub(super) fn advance_drain(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
-        state.gates.insert(region, youngest.unwrap_or(Timestamp::ZERO));
+        state.draining_regions.insert(region, youngest.unwrap_or(Timestamp::ZERO));
         youngest.is_none()
     }
 
-    pub(super) fn open_gate(&self, region: RegionId) {
-        self.state.lock().gates.remove(&region);
+    pub(super) fn end_drain(&self, region: RegionId) {
+        self.state.lock().draining_regions.remove(&region);
     }
 
     /// Transfers the in-memory row lock from `claimant` to `holder`, a transaction that turns out to have prewritten
     /// the row. The transferred lock expires after `patience`.
-    pub(super) fn yield_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
+    pub(super) fn transfer_lock_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
         let until = self.clock.now() + patience;
-        self.change(|state, _| state.locks.yield_to(holder, key, claimant, until));
+        self.update_and_wake(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }
 
     /// Tells deadlock detection that `owner` waits for the transactions `others` to end. Returns `None` unless `owner`
     /// holds the row lock on `key`.
-    pub(super) fn wait_behind(
+    pub(super) fn register_txn_wait(
         self: &Arc<Self>,
         owner: Timestamp,
         key: &Bytes,
@@ -180,17 +188,17 @@ impl RowLockTable {
     ) -> Option<WaitEdgeGuard> {
         let (sender, woken) = oneshot::channel();
         let name = (owner, key.clone());
-        let id = self.change(|state, _| {
+        let id = self.update_and_wake(|state, _| {
             if !state.locks.wait_behind(owner, key, others, who) {
                 return None;
             }
             state.next += 1;
             let id = state.next;
-            state.waiting.insert(name.clone(), WaiterHandle { id, sender });
+            state.waiters.insert(name.clone(), WaiterHandle { id, sender });
             Some(id)
         })?;
         self.report_waits();
-        Some(WaitEdgeGuard(LockWaiter { rows: self.clone(), name, id, woken }))
+        Some(WaitEdgeGuard(LockWaiter { table: self.clone(), waiter_key: name, id, wake_receiver: woken }))
     }
 
     /// Releases the owner's locks on `keys`, and cancels its waits for them.
@@ -198,24 +206,25 @@ impl RowLockTable {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        self.change(|state, grants| {
+        self.update_and_wake(|state, grants| {
             *grants = state.locks.release(owner, keys);
-            if !state.waiting.is_empty() {
-                keys.iter().for_each(|key| drop(state.waiting.remove(&(owner, key.clone()))));
+            if !state.waiters.is_empty() {
+                keys.iter().for_each(|key| drop(state.waiters.remove(&(owner, key.clone()))));
             }
         });
     }
 
     /// Weakens locks; see [`RowLocks::downgrade`].
     pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) {
-        self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
+        self.update_and_wake(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
 
     /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
     /// synthetic key for the merged lock, followed by the rows.
     pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
         let now = self.clock.now();
-        keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
+        keys.split_first()
+            .is_some_and(|keys| self.update_and_wake(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
     }
 
     pub(super) fn has_packs(&self, owner: Timestamp) -> bool {
@@ -224,14 +233,14 @@ impl RowLockTable {
 
     /// Returns a handle with which to release the owner's locks on `keys` once its write is applied. Returns `None` if
     /// the store has no row locks at all.
-    pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
+    pub(super) fn release_on_apply(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
         let any = self.count.load(Ordering::SeqCst) > 0;
-        any.then(|| ReleaseOnApply { rows: self.clone(), owner, keys: keys.to_vec() })
+        any.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
     }
 
-    pub(super) fn keep(&self, owners: &[u64], until: Instant) {
+    pub(super) fn extend_ttl(&self, owners: &[u64], until: Instant) {
         let now = self.clock.now();
-        self.change(|state, grants| {
+        self.update_and_wake(|state, grants| {
             owners.iter().for_each(|owner| grants.extend(state.locks.keep(Timestamp(*owner), until, now)));
         });
     }
@@ -252,14 +261,20 @@ impl RowLockTable {
 
     /// Returns whether the owner holds the locks on `keys` now. Unlike `holds`, it does not check that they were held
     /// without interruption.
-    pub(super) fn exclude(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
+    pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
     /// Returns whether the owner's locks on `keys` were held without interruption. `granted` is the region and Raft
     /// term in which they were granted, and `present` the current one.
-    pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: LockScope, present: LockScope) -> bool {
+    pub(super) fn has_held_continuously(
+        &self,
+        keys: &[Bytes],
+        owner: Timestamp,
+        granted: LockScope,
+        present: LockScope,
+    ) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
     }
@@ -272,7 +287,7 @@ impl RowLockTable {
 
     pub(super) fn list(&self, limit: usize) -> Vec<wire::RowLockStatus> {
         let now = self.clock.now();
-        self.change(|state, _| {
+        self.update_and_wake(|state, _| {
             state.locks.sweep(now);
             state.locks.list(limit)
         })
@@ -280,23 +295,23 @@ impl RowLockTable {
 
     pub(super) fn waits(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
-        self.change(|state, _| {
+        self.update_and_wake(|state, _| {
             state.locks.sweep(now);
             state.locks.waits()
         })
     }
 
-    fn reported(&self) -> Vec<WaitEdge> {
+    fn wait_edges_to_report(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
-        self.change(|state, _| {
+        self.update_and_wake(|state, _| {
             state.locks.sweep(now);
-            state.locks.reported(|waiter, key| state.waiting.contains_key(&(waiter, key.clone())))
+            state.locks.reported(|waiter, key| state.waiters.contains_key(&(waiter, key.clone())))
         })
     }
 
     /// Starts a task, unless one is running, that reports the waits to PD for as long as there are any.
     fn report_waits(self: &Arc<Self>) {
-        if self.reporting.swap(true, Ordering::SeqCst) {
+        if self.is_reporting.swap(true, Ordering::SeqCst) {
             return;
         }
         let rows = self.clone();
@@ -304,18 +319,18 @@ impl RowLockTable {
             let mut count = 0;
             loop {
                 rows.clock.sleep(report_pause(count)).await;
-                let waits = rows.reported();
+                let waits = rows.wait_edges_to_report();
                 count = waits.len();
                 if waits.is_empty() {
-                    rows.reporting.store(false, Ordering::SeqCst);
+                    rows.is_reporting.store(false, Ordering::SeqCst);
                     // Check again. A new waiter may have arrived before `reporting` was cleared, and started no task.
-                    if rows.reported().is_empty() || rows.reporting.swap(true, Ordering::SeqCst) {
+                    if rows.wait_edges_to_report().is_empty() || rows.is_reporting.swap(true, Ordering::SeqCst) {
                         return;
                     }
                     continue;
                 }
                 match rows.pd.report_waits(waits).await {
-                    Ok(deadlocks) => deadlocks.into_iter().for_each(|deadlock| rows.break_up(deadlock)),
+                    Ok(deadlocks) => deadlocks.into_iter().for_each(|deadlock| rows.resolve_deadlock(deadlock)),
                     // Without PD no deadlocks are detected, and the waiters keep waiting.
                     Err(error) => tracing::debug!(%error, "who waits for whom was not reported"),
                 }
@@ -327,18 +342,18 @@ impl RowLockTable {
     /// Resolves a deadlock, normally by ending the victim's wait with an error.
     ///
     /// If reordering a lock queue is enough, the victim jumps the queue instead. If the cycle passes through a row's
-    /// holder that is only waiting for other transactions to end (`wait_behind`), the holder gets the error and can
+    /// holder that is only waiting for other transactions to end (`register_txn_wait`), the holder gets the error and can
     /// release the row.
-    fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
+    fn resolve_deadlock(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;
         let name = (if soft { wait.holder } else { deadlock.victim }, wait.key.clone());
-        self.change(|state, grants| {
+        self.update_and_wake(|state, grants| {
             if soft && !state.locks.is_behind(name.0, &name.1) {
                 grants.extend(state.locks.jump_queue(deadlock.victim, &name.1));
                 return;
             }
-            let Some(call) = state.waiting.remove(&name) else { return };
+            let Some(call) = state.waiters.remove(&name) else { return };
             let _ = call.sender.send(WakeReason::Deadlock(deadlock.into()));
             *grants = state.locks.give_up(name.0, &name.1);
         });
@@ -348,20 +363,20 @@ impl RowLockTable {
 impl LockWaiter {
     /// Completes when the wait is over. Returns `None` if a later request has replaced this one, or the transaction has
     /// released the row.
-    pub(super) async fn woken(&mut self) -> Option<WakeReason> {
-        (&mut self.woken).await.ok()
+    pub(super) async fn wait_for_wakeup(&mut self) -> Option<WakeReason> {
+        (&mut self.wake_receiver).await.ok()
     }
 
     /// Takes the row lock ahead of earlier waiters. Returns `false` if a current holder conflicts with the request.
     pub(super) fn jump_queue(&self) -> bool {
-        let (owner, key) = &self.name;
-        self.rows.change(|state, _| state.locks.jump_queue(*owner, key).is_some())
+        let (owner, key) = &self.waiter_key;
+        self.table.update_and_wake(|state, _| state.locks.jump_queue(*owner, key).is_some())
     }
 
     /// Cancels this request, and removes it from the row's lock queue.
-    pub(super) fn give_up(&self) {
-        let (owner, key) = &self.name;
-        self.rows.change(|state, grants| *grants = state.locks.give_up(*owner, key));
+    pub(super) fn cancel(&self) {
+        let (owner, key) = &self.waiter_key;
+        self.table.update_and_wake(|state, grants| *grants = state.locks.give_up(*owner, key));
     }
 }
 
@@ -370,8 +385,8 @@ pub(super) struct WaitEdgeGuard(LockWaiter);
 
 impl WaitEdgeGuard {
     /// Completes when the wait ends. Returns the deadlock, if that is what has ended it.
-    pub(super) async fn deadlock(&mut self) -> Option<wire::Deadlock> {
-        match self.0.woken().await {
+    pub(super) async fn wait_for_deadlock(&mut self) -> Option<wire::Deadlock> {
+        match self.0.wait_for_wakeup().await {
             Some(WakeReason::Deadlock(deadlock)) => Some(deadlock),
             Some(WakeReason::Granted) | None => None,
         }
@@ -380,19 +395,19 @@ impl WaitEdgeGuard {
 
 impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
-        let mut state = self.0.rows.state.lock();
+        let mut state = self.0.table.state.lock();
         // Unregister the wait, unless a newer request of the same transaction has registered it again.
-        if state.waiting.get(&self.0.name).is_none_or(|call| call.id == self.0.id) {
-            state.locks.go_on(self.0.name.0);
+        if state.waiters.get(&self.0.waiter_key).is_none_or(|call| call.id == self.0.id) {
+            state.locks.go_on(self.0.waiter_key.0);
         }
     }
 }
 
 impl Drop for LockWaiter {
     fn drop(&mut self) {
-        let mut state = self.rows.state.lock();
-        if state.waiting.get(&self.name).is_some_and(|call| call.id == self.id) {
-            state.waiting.remove(&self.name);
+        let mut state = self.table.state.lock();
+        if state.waiters.get(&self.waiter_key).is_some_and(|call| call.id == self.id) {
+            state.waiters.remove(&self.waiter_key);
         }
     }
 }
@@ -400,6 +415,6 @@ impl Drop for LockWaiter {
 impl ReleaseOnApply {
     /// Releases the locks. Call it once the proposal is applied.
     pub(super) fn release(self) {
-        self.rows.release(self.owner, &self.keys);
+        self.table.release(self.owner, &self.keys);
     }
 }

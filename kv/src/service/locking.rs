@@ -42,7 +42,7 @@ use crate::{
 };
 
 use super::{
-    Call, check_keys,
+    RequestContext, check_keys,
     lock_table::{LockAttempt, WakeReason},
     read::reply,
 };
@@ -66,7 +66,7 @@ const SLICE: Duration = Duration::from_millis(500);
 const MAX_TTL: Duration = Duration::from_secs(60);
 
 /// The result of requesting the lock of one row.
-enum Row {
+enum RowLockOutcome {
     Held,
     Skipped,
     /// The caller must repeat the request.
@@ -88,15 +88,15 @@ pub struct LockWaitCounts {
 impl super::Service {
     /// Counts of the waits in this store's lock queues.
     pub fn lock_wait_counts(&self) -> &LockWaitCounts {
-        &self.inner.rows.wait_counts
+        &self.inner.row_locks.wait_counts
     }
 }
 
-pub(super) fn place_of(snapshot: &RegionSnapshot) -> LockScope {
+pub(super) fn lock_scope_of(snapshot: &RegionSnapshot) -> LockScope {
     LockScope { region: snapshot.region.id, term: snapshot.term }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn lock_rows(&self, mut request: LockRowsRequest) -> Result<Reply, RegionError> {
         let response = self.lock_and_read(&mut request).await?;
         Ok(reply(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
@@ -115,7 +115,11 @@ impl Call<'_> {
         let (place, own_locks, uncommitted) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
-            (place_of(&snapshot), self.spilled_rows(&snapshot, request), self.uncommitted_rows(&snapshot, request))
+            (
+                lock_scope_of(&snapshot),
+                self.own_prewritten_keys(&snapshot, request),
+                self.uncommitted_rows(&snapshot, request),
+            )
         };
         let (own_locks, mut unlocked) = match (own_locks, uncommitted) {
             (Ok(own_locks), Ok(uncommitted)) => (own_locks, uncommitted),
@@ -127,46 +131,46 @@ impl Call<'_> {
             let ends_early = at > 0 && !request.absent;
             let row = match own_locks.contains(key) {
                 true if request.mode() >= RowLockMode::Update
-                    && self.inner.rows.blocker(key, owner, request.mode(), place).is_some() =>
+                    && self.inner.row_locks.blocker(key, owner, request.mode(), place).is_some() =>
                 {
-                    Box::pin(self.outwait_sharers(key, place, request)).await?
+                    Box::pin(self.wait_for_key_share_holders(key, place, request)).await?
                 }
                 false if !unlocked.contains_key(key) => {
-                    self.take_row(key, place, request, if ends_early { Duration::ZERO } else { SLICE }).await?
+                    self.acquire_row_lock(key, place, request, if ends_early { Duration::ZERO } else { SLICE }).await?
                 }
                 _ => continue,
             };
             match row {
-                Row::Waiting if ends_early => {
+                RowLockOutcome::Waiting if ends_early => {
                     request.keys.truncate(at);
                     break;
                 }
-                Row::Held => {}
-                Row::Skipped => {
+                RowLockOutcome::Held => {}
+                RowLockOutcome::Skipped => {
                     unlocked.insert(key.clone(), LockedRow { skipped: true, ..Default::default() });
                 }
-                Row::Waiting => return Ok(LockRowsResponse { waiting: true, ..Default::default() }),
-                Row::Refused(kind) => {
+                RowLockOutcome::Waiting => return Ok(LockRowsResponse { waiting: true, ..Default::default() }),
+                RowLockOutcome::Refused(kind) => {
                     let error = Some(KeyError { kind: Some(kind) });
                     return Ok(LockRowsResponse { error, ..Default::default() });
                 }
             }
         }
-        self.read_taken(request, place, &unlocked, &own_locks).await
+        self.read_granted_rows(request, place, &unlocked, &own_locks).await
     }
 
     /// Releases the row locks that this request has newly taken after `key`. Called when the request is blocked at
     /// `key` by a large transaction's prewritten lock. The client will request the rows again.
     ///
     /// The large transaction may have written those rows too, and must not end up waiting for this request's locks.
-    fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
+    fn release_locks_after(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
-        self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
+        self.inner.row_locks.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
     }
 
     /// Reads the rows whose locks were just granted. If another transaction has prewritten one of them, waits briefly
     /// for that write to be resolved. If it is not, returns its lock to the client.
-    async fn read_taken(
+    async fn read_granted_rows(
         &self,
         request: &LockRowsRequest,
         place: LockScope,
@@ -182,10 +186,10 @@ impl Call<'_> {
             let met = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && before != met;
             let reported = match waits {
-                true => match self.take_row(&key, place, request, SOON).await? {
-                    Row::Held => None,
-                    Row::Refused(kind) => Some(kind),
-                    Row::Waiting | Row::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
+                true => match self.acquire_row_lock(&key, place, request, SOON).await? {
+                    RowLockOutcome::Held => None,
+                    RowLockOutcome::Refused(kind) => Some(kind),
+                    RowLockOutcome::Waiting | RowLockOutcome::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
                 },
                 false => Some(Kind::Locked(lock.to_wire(&key))),
             };
@@ -199,7 +203,11 @@ impl Call<'_> {
 
     /// Returns the requested keys on which the requesting transaction already has a prewritten lock. It needs no row
     /// lock on those, and must not queue behind the transactions that are waiting for that prewritten lock.
-    fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
+    fn own_prewritten_keys(
+        &self,
+        snapshot: &RegionSnapshot,
+        request: &LockRowsRequest,
+    ) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own_keys = BTreeSet::new();
         if request.spilled {
             let reader = self.reader(snapshot);
@@ -228,7 +236,7 @@ impl Call<'_> {
             return Ok(rows);
         }
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
-            if self.inner.rows.blocker(key, owner, request.mode(), place_of(snapshot)).is_some() {
+            if self.inner.row_locks.blocker(key, owner, request.mode(), lock_scope_of(snapshot)).is_some() {
                 let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
                 let reader = self.reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
                 match reader.newest_value(key)? {
@@ -248,53 +256,55 @@ impl Call<'_> {
 
     /// Handles a request for an exclusive lock on a row that the requester has already prewritten. Waits for the
     /// transactions that had taken KEY SHARE locks before that prewrite.
-    async fn outwait_sharers(
+    async fn wait_for_key_share_holders(
         &self,
         key: &Bytes,
         place: LockScope,
         request: &LockRowsRequest,
-    ) -> Result<Row, RegionError> {
-        let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
-        let row = self.take_row(key, place, request, SLICE).await?;
-        let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
+    ) -> Result<RowLockOutcome, RegionError> {
+        let (rows, owner) = (&self.inner.row_locks, Timestamp(request.start_ts));
+        let row = self.acquire_row_lock(key, place, request, SLICE).await?;
+        let (RowLockOutcome::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else {
+            return Ok(row);
+        };
         // The requester holds the row although `sharer` still has a conflicting lock. This happens if the store took
-        // the row lock on the requester's behalf (`yield_to`). The queue cannot represent this wait, so wait
+        // the row lock on the requester's behalf (`transfer_lock_to`). The queue cannot represent this wait, so wait
         // explicitly.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
-            RowLockPolicy::Skip => return Ok(Row::Skipped),
+            RowLockPolicy::Skip => return Ok(RowLockOutcome::Skipped),
             RowLockPolicy::Refuse => {
-                return Ok(Row::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
+                return Ok(RowLockOutcome::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
-            RowLockPolicy::Wait => rows.wait_behind(owner, key, vec![sharer], who),
+            RowLockPolicy::Wait => rows.register_txn_wait(owner, key, vec![sharer], who),
         };
-        let deadlock = pin!(async { behind.as_mut()?.deadlock().await });
+        let deadlock = pin!(async { behind.as_mut()?.wait_for_deadlock().await });
         Ok(match select(deadlock, self.inner.clock.sleep(SLICE / 2)).await {
-            Either::Left((Some(deadlock), _)) => Row::Refused(Kind::Deadlock(deadlock)),
-            _ => Row::Waiting,
+            Either::Left((Some(deadlock), _)) => RowLockOutcome::Refused(Kind::Deadlock(deadlock)),
+            _ => RowLockOutcome::Waiting,
         })
     }
 
     /// Requests a row lock, and waits for it for at most `patience`. If the row is in another transaction's `LockPack`
     /// (many shared locks held as one), waits for that pack instead.
-    async fn take_row(
+    async fn acquire_row_lock(
         &self,
         key: &Bytes,
         place: LockScope,
         request: &LockRowsRequest,
         patience: Duration,
-    ) -> Result<Row, RegionError> {
-        let anchor = match self.claim(key, place, request) {
+    ) -> Result<RowLockOutcome, RegionError> {
+        let anchor = match self.request_row_lock(key, place, request) {
             LockAttempt::Packed(anchor) => anchor,
-            attempt => return self.await_claim(attempt, key, request, patience).await,
+            attempt => return self.wait_for_grant(attempt, key, request, patience).await,
         };
-        let row = self.await_claim(self.claim(&anchor, place, request), key, request, patience).await;
-        self.inner.rows.release(Timestamp(request.start_ts), &[anchor]);
-        if matches!(row, Ok(Row::Held)) { Ok(Row::Waiting) } else { row }
+        let row = self.wait_for_grant(self.request_row_lock(&anchor, place, request), key, request, patience).await;
+        self.inner.row_locks.release(Timestamp(request.start_ts), &[anchor]);
+        if matches!(row, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { row }
     }
 
-    fn claim(&self, key: &Bytes, place: LockScope, request: &LockRowsRequest) -> LockAttempt {
-        let (rows, clock) = (&self.inner.rows, &self.inner.clock);
+    fn request_row_lock(&self, key: &Bytes, place: LockScope, request: &LockRowsRequest) -> LockAttempt {
+        let (rows, clock) = (&self.inner.row_locks, &self.inner.clock);
         let claim = LockRequest {
             owner: Timestamp(request.start_ts),
             mode: request.mode(),
@@ -306,56 +316,56 @@ impl Call<'_> {
         rows.claim(key, place, claim)
     }
 
-    async fn await_claim(
+    async fn wait_for_grant(
         &self,
         attempt: LockAttempt,
         key: &Bytes,
         request: &LockRowsRequest,
         patience: Duration,
-    ) -> Result<Row, RegionError> {
+    ) -> Result<RowLockOutcome, RegionError> {
         let clock = &self.inner.clock;
         let mut waiting = match attempt {
-            LockAttempt::Held => return Ok(Row::Held),
+            LockAttempt::Held => return Ok(RowLockOutcome::Held),
             LockAttempt::Full => {
-                return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
+                return Ok(RowLockOutcome::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
             LockAttempt::Gated | LockAttempt::Packed(_) => {
                 clock.sleep(super::quiesce::POLL).await;
-                return Ok(Row::Waiting);
+                return Ok(RowLockOutcome::Waiting);
             }
             // As in PostgreSQL, a request to lock an existing row skips the queue if it conflicts with no holder. A
             // request that also locks absent keys, as for an INSERT, always waits its turn.
-            LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
+            LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(RowLockOutcome::Held),
             LockAttempt::Waits(waiting) => waiting,
         };
         match request.policy() {
             RowLockPolicy::Wait => {}
             RowLockPolicy::Skip => {
-                waiting.give_up();
-                return Ok(Row::Skipped);
+                waiting.cancel();
+                return Ok(RowLockOutcome::Skipped);
             }
             RowLockPolicy::Refuse => {
-                waiting.give_up();
-                return Ok(Row::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
+                waiting.cancel();
+                return Ok(RowLockOutcome::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
         }
         // Wait at most half the remaining time, so that the response arrives before the caller considers this store
         // down.
-        let (began, counts) = (clock.now(), &self.inner.rows.wait_counts);
+        let (began, counts) = (clock.now(), &self.inner.row_locks.wait_counts);
         let slice = (self.deadline.since(began) / 2).min(patience);
-        let woken = pin!(waiting.woken());
+        let woken = pin!(waiting.wait_for_wakeup());
         let outcome = select(woken, clock.sleep(slice)).await;
         counts.waited_us.fetch_add(clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
         Ok(match outcome {
             Either::Left((Some(WakeReason::Granted), _)) => {
                 counts.granted.fetch_add(1, Ordering::Relaxed);
-                Row::Held
+                RowLockOutcome::Held
             }
             Either::Left((Some(WakeReason::Deadlock(deadlock)), _)) => {
                 counts.deadlocks.fetch_add(1, Ordering::Relaxed);
-                Row::Refused(Kind::Deadlock(deadlock))
+                RowLockOutcome::Refused(Kind::Deadlock(deadlock))
             }
-            Either::Left((None, _)) | Either::Right(_) => Row::Waiting,
+            Either::Left((None, _)) | Either::Right(_) => RowLockOutcome::Waiting,
         })
     }
 
@@ -369,11 +379,11 @@ impl Call<'_> {
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
         let held_keys: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
-        let turn = self.before_deadline("waiting for latches", self.inner.turns.take(&held_keys)).await?;
+        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(&held_keys)).await?;
         let snapshot = self.snapshot().await?;
         // If the term has changed, another store may have led in between, and the row locks are void.
         let claimed: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
-        if !self.inner.rows.exclude(&claimed, owner, place_of(&snapshot)) {
+        if !self.inner.row_locks.holds_now(&claimed, owner, lock_scope_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
@@ -385,10 +395,12 @@ impl Call<'_> {
                 // That transaction cannot commit while this call holds the latch, so its commit will wake this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
-                        self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
-                        self.release_behind(request, &key);
+                        self.inner.row_locks.transfer_lock_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
+                        self.release_locks_after(request, &key);
                     }
-                    (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
+                    (None, RowLockPolicy::Wait) => {
+                        self.inner.row_locks.transfer_lock_to(lock.start_ts, &key, owner, SOON)
+                    }
                     // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
                     // lock and retries, and the retry would be refused if the row lock had gone to the writer.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
@@ -407,9 +419,9 @@ impl Call<'_> {
         };
         let unwanted = Vec::from_iter(request.keys.iter().zip(&rows).filter(is_unwanted).map(|(key, _)| key.clone()));
         if !unwanted.is_empty() {
-            self.inner.rows.release(owner, &unwanted);
+            self.inner.row_locks.release(owner, &unwanted);
         }
-        let LockScope { region, term } = place_of(&snapshot);
+        let LockScope { region, term } = lock_scope_of(&snapshot);
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
     }
 
@@ -420,49 +432,53 @@ impl Call<'_> {
             RowLocksAction::Release => {
                 // The releasing transaction may have read these rows, so their next writer must commit after it. To
                 // ensure that, treat the release as a latest-version read of each row (`newest.rs`).
-                request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
-                if self.inner.rows.has_packs(owner) {
-                    self.inner.concurrency.newest().note_all();
+                request.keys.iter().for_each(|key| self.inner.concurrency.newest_reads().record_read(key));
+                if self.inner.row_locks.has_packs(owner) {
+                    self.inner.concurrency.newest_reads().record_read_of_all();
                 }
-                self.inner.rows.release(owner, &request.keys);
+                self.inner.row_locks.release(owner, &request.keys);
             }
             RowLocksAction::Pack => {
                 let granted = request.granted.unwrap_or_default().into();
-                return answer(self.inner.rows.pack(owner, &request.keys, request.mode(), granted));
+                return answer(self.inner.row_locks.pack(owner, &request.keys, request.mode(), granted));
             }
             RowLocksAction::Downgrade => {
-                self.inner.rows.downgrade(owner, &request.keys, request.mode(), request.downgrades)
+                self.inner.row_locks.downgrade(owner, &request.keys, request.mode(), request.downgrades)
             }
             RowLocksAction::List => {
-                let locks = self.inner.rows.list(MAX_LISTED);
+                let locks = self.inner.row_locks.list(MAX_LISTED);
                 return Ok(reply(Body::RowLocks(RowLocksResponse { locks, ..Default::default() })));
             }
-            RowLocksAction::Await => return Ok(self.wait_behind(request).await),
+            RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
                 let ttl = Duration::from_millis(request.ttl_ms).min(MAX_TTL);
-                self.inner.rows.keep(&request.transactions, self.inner.clock.now() + ttl);
+                self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
             }
             RowLocksAction::Check => {
                 let snapshot = self.snapshot().await?;
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
-                let place = place_of(&snapshot);
+                let place = lock_scope_of(&snapshot);
                 // A lock granted in another term does not count: another transaction may have held the row in between.
-                let is_held =
-                    self.inner.rows.holds(&request.keys, owner, request.granted.unwrap_or_default().into(), place);
-                return answer(is_held || self.inner.plant.has(Planted::TrustLostRowLocks));
+                let is_held = self.inner.row_locks.has_held_continuously(
+                    &request.keys,
+                    owner,
+                    request.granted.unwrap_or_default().into(),
+                    place,
+                );
+                return answer(is_held || self.inner.planted_bug.has(Planted::TrustLostRowLocks));
             }
         }
         answer(true)
     }
 }
 
-impl Call<'_> {
-    async fn wait_behind(&self, request: RowLocksRequest) -> Reply {
-        let (rows, clock) = (&self.inner.rows, &self.inner.clock);
+impl RequestContext<'_> {
+    async fn wait_for_txns(&self, request: RowLocksRequest) -> Reply {
+        let (rows, clock) = (&self.inner.row_locks, &self.inner.clock);
         let owner = Timestamp(request.start_ts);
         let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED).map(Timestamp).collect();
         let who = Waiter { label: request.label, twin: Timestamp(request.twin) };
-        let behind = request.keys.first().and_then(|key| rows.wait_behind(owner, key, others, who));
+        let behind = request.keys.first().and_then(|key| rows.register_txn_wait(owner, key, others, who));
         let slice = (self.deadline.since(clock.now()) / 2).min(SLICE);
         let deadlock = match behind {
             // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client
@@ -471,7 +487,7 @@ impl Call<'_> {
                 clock.sleep(slice).await;
                 None
             }
-            Some(mut behind) => match select(pin!(behind.deadlock()), clock.sleep(slice)).await {
+            Some(mut behind) => match select(pin!(behind.wait_for_deadlock()), clock.sleep(slice)).await {
                 Either::Left((Some(deadlock), _)) => Some(KeyError { kind: Some(Kind::Deadlock(deadlock)) }),
                 Either::Left((None, _)) | Either::Right(_) => None,
             },

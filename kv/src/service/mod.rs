@@ -74,11 +74,11 @@ use crate::{
     row_locks::{LockScope, WaitEdge},
 };
 use caches::Caches;
-use callers::{Caller, Callers};
+use callers::{Caller, CallerRegistry};
 use latch_table::LatchTable;
 use lock_table::RowLockTable;
-use pd_time::PdTime;
-use safe_point::SafePoint;
+use pd_time::PdTimeEstimator;
+use safe_point::SafePointLease;
 use throttle::WriteThrottle;
 
 pub use self::caches::cached_read::CachedReadCounts;
@@ -117,18 +117,18 @@ struct Inner {
     store: Arc<dyn RegionStore>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    scan: Option<Arc<dyn StoreScan>>,
+    pushdown_scan: Option<Arc<dyn StoreScan>>,
     caches: Arc<Caches>,
     node: NodeServices,
-    pd_time: PdTime,
-    safe_point: SafePoint,
-    turns: Arc<LatchTable>,
-    rows: Arc<RowLockTable>,
+    pd_time: PdTimeEstimator,
+    safe_point: SafePointLease,
+    latches: Arc<LatchTable>,
+    row_locks: Arc<RowLockTable>,
     concurrency: Arc<ConcurrencyManager>,
-    callers: Arc<Callers>,
-    past: FollowerReads,
+    callers: Arc<CallerRegistry>,
+    follower_reads: FollowerReads,
     throttle: WriteThrottle,
-    plant: PlantedSlot,
+    planted_bug: PlantedSlot,
 }
 
 /// What the store's node registers after the service was created.
@@ -136,18 +136,18 @@ struct Inner {
 struct NodeServices {
     gateway: OnceLock<Arc<dyn GatewayService>>,
     conflicts: OnceLock<Arc<ConflictTracker>>,
-    vectors: OnceLock<Arc<dyn VectorSearch>>,
+    vector_search: OnceLock<Arc<dyn VectorSearch>>,
 }
 
 /// The context of one request.
-struct Call<'a> {
+struct RequestContext<'a> {
     inner: &'a Inner,
     target: Target,
     deadline: Instant,
     /// Whether a follower may answer.
     any_replica: bool,
     /// Whether the leader is to publish the read's timestamp for follower reads.
-    resolves: bool,
+    publishes_read_ts: bool,
     caller: Caller,
 }
 
@@ -167,25 +167,25 @@ impl Service {
             store,
             clock: clock.clone(),
             spawn,
-            scan,
+            pushdown_scan: scan,
             caches,
             node: NodeServices::default(),
-            pd_time: PdTime::new(pd.clone(), clock.clone()),
-            safe_point: SafePoint::new(pd, clock),
-            turns: LatchTable::new(),
-            rows,
+            pd_time: PdTimeEstimator::new(pd.clone(), clock.clone()),
+            safe_point: SafePointLease::new(pd, clock),
+            latches: LatchTable::new(),
+            row_locks: rows,
             concurrency: Arc::default(),
             callers: Arc::default(),
-            past: FollowerReads::default(),
+            follower_reads: FollowerReads::default(),
             throttle: WriteThrottle::default(),
-            plant: PlantedSlot::default(),
+            planted_bug: PlantedSlot::default(),
         };
         Service { inner: Arc::new(inner) }
     }
 
     /// Injects a deliberate bug, to check that the tests detect it. Panics if the service has already been cloned.
     pub fn plant(mut self, plant: PlantedSlot) -> Self {
-        Arc::get_mut(&mut self.inner).expect("the service is not shared yet").plant = plant;
+        Arc::get_mut(&mut self.inner).expect("the service is not shared yet").planted_bug = plant;
         self
     }
 
@@ -234,17 +234,17 @@ impl Service {
 
     /// Records the safe point that PD granted in response to a request sent at `requested_at`.
     pub fn safe_point_granted(&self, requested_at: Instant, grant: &SafePointGrant) {
-        self.inner.safe_point.granted(requested_at, grant);
+        self.inner.safe_point.record_grant(requested_at, grant);
     }
 
     /// Returns the oldest timestamp that this store accepts, as a read's snapshot or as a write's `start_ts`.
     pub fn refuse_below(&self) -> Timestamp {
-        self.inner.safe_point.refuse_below()
+        self.inner.safe_point.min_accepted_ts()
     }
 
     /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted ([`crate::gc`]).
     pub fn collect_below(&self) -> Timestamp {
-        self.inner.safe_point.collect_below()
+        self.inner.safe_point.gc_safe_point()
     }
 
     /// Registers the node's SQL gateway. Only the first call counts.
@@ -254,14 +254,14 @@ impl Service {
 
     /// Registers the implementation of nearest-neighbour searches. Only the first call counts.
     pub fn serve_vectors(&self, vectors: Arc<dyn VectorSearch>) {
-        let _ = self.inner.node.vectors.set(vectors);
+        let _ = self.inner.node.vector_search.set(vectors);
     }
 
     /// Records that `child` was split off `parent`, so that row locks granted before the split can still be verified.
     /// This store must have led `parent` in the same term throughout the split.
     pub fn region_split(&self, parent: LockScope, child: RegionId) {
         let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
-        self.inner.rows.split(parent, LockScope { region: child, term: first_term });
+        self.inner.row_locks.split(parent, LockScope { region: child, term: first_term });
     }
 
     /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
@@ -276,7 +276,7 @@ impl Service {
 
     /// Returns the row lock waits on this store.
     pub fn row_waits(&self) -> Vec<WaitEdge> {
-        self.inner.rows.waits()
+        self.inner.row_locks.waits()
     }
 
     /// Answers one request. The future may be dropped at any time; a write may then have been executed or not.
@@ -284,7 +284,7 @@ impl Service {
         let header = request.header.unwrap_or_default();
         let answer = match self.inner.throttle.admit() {
             Some(_permit) => match request.body {
-                Some(body) => self.inner.answer(&header, body).await,
+                Some(body) => self.inner.handle_request(&header, body).await,
                 None => Err(RegionError { kind: None, message: "a request without a body".into() }),
             },
             None => Err(RegionError::server_busy("the kv service's queue", BUSY_BACKOFF_MS)),
@@ -297,7 +297,7 @@ impl Service {
 }
 
 impl Inner {
-    async fn answer(&self, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
+    async fn handle_request(&self, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let limit = match header.deadline_ms {
             0 => DEFAULT_DEADLINE,
             ms => Duration::from_millis(ms).min(MAX_DEADLINE),
@@ -311,8 +311,14 @@ impl Inner {
             return Err(RegionError::region_not_found(PD_REGION));
         }
         let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
-        let call =
-            Call { inner: self, target, deadline, any_replica, resolves: header.resolves, caller: header.into() };
+        let call = RequestContext {
+            inner: self,
+            target,
+            deadline,
+            any_replica,
+            publishes_read_ts: header.resolves,
+            caller: header.into(),
+        };
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
@@ -327,29 +333,30 @@ impl Inner {
             Body::HeartbeatTxn(request) => Box::pin(call.heartbeat(request)).await,
             Body::UnsafeDeleteRange(request) => Box::pin(call.unsafe_delete_range(request)).await,
             Body::FindLocks(request) => Box::pin(call.find_locks(request)).await,
-            Body::Sleepers(request) => Box::pin(call.sleepers(request)).await,
+            Body::Sleepers(request) => Box::pin(call.report_hibernated_regions(request)).await,
             Body::LockRows(request) => Box::pin(call.lock_rows(request)).await,
             Body::RowLocks(request) => Box::pin(call.row_locks(request)).await,
             Body::Validate(request) => Box::pin(call.validate(request)).await,
             Body::DropGenerations(request) => Box::pin(call.drop_generations(request)).await,
-            Body::Outlive(_) => Box::pin(call.outlive()).await,
+            Body::Outlive(_) => Box::pin(call.handle_node_restart()).await,
             Body::Load(request) => Box::pin(call.load(request)).await,
             Body::Tickets(request) => Box::pin(call.tickets(request)).await,
             Body::Reorder(request) => Ok(call.reorder(request)),
             Body::Size(request) => Box::pin(call.size(request)).await,
             Body::Feed(request) => Box::pin(call.feed(request)).await,
-            Body::Gateway(request) => Box::pin(call.gateway(request)).await,
+            Body::Gateway(request) => Box::pin(call.forward_to_gateway(request)).await,
         }?;
-        if reply.response.body.as_ref().is_some_and(is_unreadable) && self.store.read_failed(call.target.region) {
+        if reply.response.body.as_ref().is_some_and(is_engine_read_error) && self.store.read_failed(call.target.region)
+        {
             let message = "the replica cannot be read, and another is to lead".into();
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
-        reply.response.newest_reads = self.concurrency.newest().told();
+        reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
         Ok(reply)
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Waits for `future`, at most until the deadline.
     async fn before_deadline<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
         let mut future = pin!(future);
@@ -368,7 +375,7 @@ impl Call<'_> {
     }
 
     /// Forwards a request to this node's SQL gateway.
-    async fn gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
+    async fn forward_to_gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
         let answer = match self.inner.node.gateway.get() {
             Some(gateway) => self.before_deadline("asking the gateway", gateway.call(request)).await?,
             None => Default::default(),
@@ -400,7 +407,7 @@ impl Call<'_> {
 }
 
 /// Returns whether a request was refused because the engine has failed a read. Such a request has written nothing.
-fn is_unreadable(body: &kv_response::Body) -> bool {
+fn is_engine_read_error(body: &kv_response::Body) -> bool {
     use proto::wire::kv_response::Body;
     let error = match body {
         Body::Get(response) => response.error.as_ref(),

@@ -17,20 +17,20 @@ use crate::{Clock, Pd, PdError};
 const SLACK: Duration = Duration::from_millis(20);
 
 /// A store's estimate of PD's current timestamp: the last one received, plus the time elapsed since.
-pub(super) struct PdTime {
+pub(super) struct PdTimeEstimator {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     /// The newest timestamp fetched from PD, and the local time at which it was requested.
     newest_fetched: RwLock<(Timestamp, Instant)>,
 }
 
-impl PdTime {
+impl PdTimeEstimator {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>) -> Self {
-        PdTime { pd, clock, newest_fetched: RwLock::default() }
+        PdTimeEstimator { pd, clock, newest_fetched: RwLock::default() }
     }
 
     /// Returns a timestamp above every one that PD has issued before.
-    pub(super) async fn fresh(&self) -> Result<Timestamp, PdError> {
+    pub(super) async fn fresh_ts(&self) -> Result<Timestamp, PdError> {
         let requested_at = self.clock.now();
         let ts = self.pd.timestamp().await?;
         let mut seen = self.newest_fetched.write();
@@ -45,7 +45,7 @@ impl PdTime {
         if self.is_plausible(ts) {
             return Ok(Ok(()));
         }
-        let fresh = self.fresh().await?;
+        let fresh = self.fresh_ts().await?;
         Ok(if ts <= fresh {
             Ok(())
         } else {

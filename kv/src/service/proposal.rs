@@ -17,7 +17,7 @@ use crate::{RegionStore, Spawn};
 /// A future of a Raft proposal's result. If it is dropped early, the proposal continues in the background, and keeps
 /// its latches and in-memory locks. Releasing them early would let the next write miss this one.
 pub(super) struct Proposal {
-    running: Option<BoxFuture<'static, Result<(), ProposeError>>>,
+    future: Option<BoxFuture<'static, Result<(), ProposeError>>>,
     spawn: Arc<dyn Spawn>,
 }
 
@@ -36,7 +36,7 @@ impl Proposal {
             then(result.is_ok());
             result
         };
-        Proposal { running: Some(running.boxed()), spawn }
+        Proposal { future: Some(running.boxed()), spawn }
     }
 }
 
@@ -44,10 +44,10 @@ impl Future for Proposal {
     type Output = Result<(), ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let running = self.running.as_mut().expect("a proposal is not polled after its result");
+        let running = self.future.as_mut().expect("a proposal is not polled after its result");
         let result = running.as_mut().poll(cx);
         if result.is_ready() {
-            self.running = None;
+            self.future = None;
         }
         result
     }
@@ -55,7 +55,7 @@ impl Future for Proposal {
 
 impl Drop for Proposal {
     fn drop(&mut self) {
-        if let Some(running) = self.running.take() {
+        if let Some(running) = self.future.take() {
             self.spawn.spawn(running.map(|_| ()).boxed());
         }
     }

@@ -22,13 +22,13 @@ const GATE: Duration = Duration::from_millis(250);
 
 /// Keeps a region free of row locks during a leader transfer: all lock requests are refused until the guard is dropped.
 pub struct QuiesceGuard {
-    rows: Arc<RowLockTable>,
+    row_locks: Arc<RowLockTable>,
     region: RegionId,
 }
 
 impl Drop for QuiesceGuard {
     fn drop(&mut self) {
-        self.rows.open_gate(self.region);
+        self.row_locks.end_drain(self.region);
     }
 }
 
@@ -36,11 +36,11 @@ impl Service {
     /// Waits until no row of `region` is locked. Returns `None` if transactions hold rows for too long. Calls for one
     /// region must not overlap.
     pub async fn quiesce_row_locks(&self, region: &Region) -> Option<QuiesceGuard> {
-        let rows = &self.inner.rows;
+        let rows = &self.inner.row_locks;
         let present = rows.owners_in(&region.range);
         self.poll(WATCH, || rows.owners_in(&region.range).is_disjoint(&present)).await?;
-        let quiesced = QuiesceGuard { rows: rows.clone(), region: region.id };
-        self.poll(GATE, || rows.narrow_gate(region.id, &region.range)).await.map(|()| quiesced)
+        let quiesced = QuiesceGuard { row_locks: rows.clone(), region: region.id };
+        self.poll(GATE, || rows.advance_drain(region.id, &region.range)).await.map(|()| quiesced)
     }
 
     async fn poll(&self, limit: Duration, holds: impl Fn() -> bool) -> Option<()> {

@@ -11,7 +11,7 @@ use proto::{
 use raftstore::RegionSnapshot;
 
 use super::{
-    Call,
+    RequestContext,
     caches::{CachedValues, cache_fill::MISSES_OF_A_REQUEST},
     check_keys,
 };
@@ -36,12 +36,12 @@ const MAX_LOCKS_VISITED: usize = 4096;
 /// The size of the buffers that a scan response's rows are sliced from, so that many rows share one allocation.
 const ARENA_BYTES: usize = 64 << 10;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn get(&self, request: GetRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let newest = read_ts == Timestamp::ZERO;
         if request.keys.len() > MAX_GET_KEYS || (newest && request.keys.len() != 1) {
-            return Ok(get_refused(bad_timestamp(
+            return Ok(get_error_reply(bad_timestamp(
                 read_ts,
                 "the newest version is read of one key, a snapshot of 4096 at most",
             )));
@@ -50,14 +50,14 @@ impl Call<'_> {
             return self.get_speculative(&request.keys[0]);
         }
         if self.any_replica
-            && let Some(reply) = self.get_past(&request).await?
+            && let Some(reply) = self.follower_get(&request).await?
         {
             return Ok(reply);
         }
         if newest {
-            self.announce_newest(&request.keys[0]).await?;
-        } else if let Err(refused) = self.announce_read(read_ts, |c, ts| c.in_flight_on(&request.keys, ts)).await? {
-            return Ok(get_refused(refused));
+            self.prepare_newest_read(&request.keys[0]).await?;
+        } else if let Err(refused) = self.prepare_read(read_ts, |c, ts| c.in_flight_on(&request.keys, ts)).await? {
+            return Ok(get_error_reply(refused));
         }
         let at = if newest { Timestamp::MAX } else { read_ts };
         let leased = self.inner.store.leased(&self.target);
@@ -67,8 +67,8 @@ impl Call<'_> {
             _ => self.snapshot().await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
         };
         check_keys(&region, request.keys.iter().map(|k| k.as_ref()))?;
-        if !newest && let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(get_refused(refused));
+        if !newest && let Err(refused) = self.check_safe_point(read_ts).await? {
+            return Ok(get_error_reply(refused));
         }
         let Some(snapshot) = snapshot else {
             let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
@@ -84,8 +84,8 @@ impl Call<'_> {
                 self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
                 reply(Body::Get(GetResponse { pairs, ..Default::default() }))
             }
-            Ok(Err(error)) => get_refused(error),
-            Err(fault) => get_refused(fault.into()),
+            Ok(Err(error)) => get_error_reply(error),
+            Err(fault) => get_error_reply(fault.into()),
         })
     }
 
@@ -104,7 +104,7 @@ impl Call<'_> {
         for key in keys {
             let read = match cached.next().flatten() {
                 Some(value) => Ok(value),
-                None if self.inner.plant.has(Planted::IgnoreLocks) => Ok(reader.get(&key, read_ts)?),
+                None if self.inner.planted_bug.has(Planted::IgnoreLocks) => Ok(reader.get(&key, read_ts)?),
                 None => reader.read(&key, read_ts, seen)?,
             };
             match read {
@@ -129,35 +129,35 @@ impl Call<'_> {
             return self.prepare_graph(&range, &search.index).await;
         }
         if self.any_replica
-            && let Some(reply) = self.scan_past(&range, &request).await?
+            && let Some(reply) = self.follower_scan(&range, &request).await?
         {
             return Ok(reply);
         }
         if request.pushdown.is_empty() && request.changed_after == 0 && request.nearest.is_none() {
             return self.plain_scan(range, request).await;
         }
-        let announced = self.announce_read(read_ts, |c, ts| c.in_flight_in(&range, ts)).await?;
+        let announced = self.prepare_read(read_ts, |c, ts| c.in_flight_in(&range, ts)).await?;
         if let Err(refused) = announced {
-            return Ok(scan_refused(refused));
+            return Ok(scan_error_reply(refused));
         }
-        let watch = self.watch(&range, &request);
+        let watch = self.watch_writes(&range, &request);
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        if let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(scan_refused(refused));
+        if let Err(refused) = self.check_safe_point(read_ts).await? {
+            return Ok(scan_error_reply(refused));
         }
-        Ok(self.page_through_blocks(watch, &snapshot, &range, &request))
+        Ok(self.scan_page_via_blocks(watch, &snapshot, &range, &request))
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
         let seen = bypassed_locks(request.own, request.passed.clone());
         let page = match request.pushdown.is_empty() {
             true => plain_page(snapshot, range, request, &seen),
-            false => self.pushed_page(snapshot, range, request, &seen),
+            false => self.pushdown_page(snapshot, range, request, &seen),
         };
-        page.unwrap_or_else(|fault| scan_refused(fault.into()))
+        page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
 
     /// Lists the current locks in a range. If the request has a GC safe point, first waits for the in-flight prewrites
@@ -176,7 +176,8 @@ impl Call<'_> {
                 return Ok(answer(FindLocksResponse { error: Some(refused), ..Default::default() }));
             }
             self.inner.safe_point.raise(safe_point);
-            self.before_deadline("waiting for older writes", self.inner.safe_point.writes_ended(safe_point)).await?;
+            self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point))
+                .await?;
         }
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -194,14 +195,14 @@ impl Call<'_> {
         ))
     }
 
-    fn pushed_page(
+    fn pushdown_page(
         &self,
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
         seen: &BypassedLocks,
     ) -> Result<Reply, MvccError> {
-        let Some(scan) = &self.inner.scan else {
+        let Some(scan) = &self.inner.pushdown_scan else {
             return Err(MvccError::Pushdown("this store has no such half".into()));
         };
         let mut sink = scan.start(&request.pushdown).map_err(MvccError::Pushdown)?;
@@ -215,7 +216,7 @@ impl Call<'_> {
 
     /// Prepares a read at `read_ts`: makes later 1PC and async commits choose a higher timestamp, and waits for
     /// in-flight ones that may commit at or below it.
-    pub(super) async fn announce_read(
+    pub(super) async fn prepare_read(
         &self,
         read_ts: Timestamp,
         in_flight: impl Fn(&crate::concurrency::ConcurrencyManager, Timestamp) -> Option<InFlight>,
@@ -226,7 +227,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(read_ts).await? {
             return Ok(Err(refused));
         }
-        if self.inner.plant.has(Planted::SkipMaxTs) {
+        if self.inner.planted_bug.has(Planted::SkipMaxTs) {
             return Ok(Ok(()));
         }
         let concurrency = &self.inner.concurrency;
@@ -234,17 +235,17 @@ impl Call<'_> {
         while let Some(write) = in_flight(concurrency, read_ts) {
             self.before_deadline("waiting for a write in flight", write.done()).await?;
         }
-        if self.resolves {
-            self.publish(read_ts);
+        if self.publishes_read_ts {
+            self.publish_read_ts(read_ts);
         }
         Ok(Ok(()))
     }
 
     /// Prepares a read of the newest version of `key`, which has no timestamp. Records the read, so that later writes
     /// are ordered after it, and waits for any in-flight write on the key.
-    async fn announce_newest(&self, key: &Bytes) -> Result<(), RegionError> {
+    async fn prepare_newest_read(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
-            Some(write) if !self.inner.plant.has(Planted::PassWritesInFlight) => {
+            Some(write) if !self.inner.planted_bug.has(Planted::PassWritesInFlight) => {
                 self.before_deadline("waiting for a write in flight", write.done()).await
             }
             _ => Ok(()),
@@ -252,8 +253,8 @@ impl Call<'_> {
     }
 
     /// Refuses a timestamp below the safe point. Call it after taking the snapshot that serves the request.
-    pub(super) async fn check_age(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
-        if self.inner.plant.has(Planted::GcUnderReader) {
+    pub(super) async fn check_safe_point(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
+        if self.inner.planted_bug.has(Planted::GcUnderReader) {
             return Ok(Ok(()));
         }
         match self.before_deadline("asking PD for the safe point", self.inner.safe_point.check(ts)).await? {
@@ -317,7 +318,7 @@ pub(super) fn page_reply(end: PageEnd, rows: u64, pairs: Vec<KeyValue>) -> Reply
     let (more, resume_key) = match end {
         PageEnd::Done => (false, Bytes::new()),
         PageEnd::More(key) => (true, key),
-        PageEnd::Locked(lock) => return scan_refused(KeyError { kind: Some(Kind::Locked(lock)) }),
+        PageEnd::Locked(lock) => return scan_error_reply(KeyError { kind: Some(Kind::Locked(lock)) }),
     };
     reply(Body::Scan(ScanResponse { pairs, rows, more, resume_key, ..Default::default() }))
 }
@@ -326,11 +327,11 @@ fn bad_timestamp(ts: Timestamp, reason: &str) -> KeyError {
     KeyError { kind: Some(Kind::BadTimestamp(BadTimestamp { ts: ts.0, reason: reason.into() })) }
 }
 
-pub(super) fn get_refused(error: KeyError) -> Reply {
+pub(super) fn get_error_reply(error: KeyError) -> Reply {
     reply(Body::Get(GetResponse { error: Some(error), ..Default::default() }))
 }
 
-pub(super) fn scan_refused(error: KeyError) -> Reply {
+pub(super) fn scan_error_reply(error: KeyError) -> Reply {
     reply(Body::Scan(ScanResponse { error: Some(error), ..Default::default() }))
 }
 

@@ -32,52 +32,52 @@ use crate::{Clock, Pd, PdError};
 const DRIFT_DIVISOR: u32 = 20;
 
 /// A store's copy of the GC safe point, with the lease for which PD has granted it.
-pub(super) struct SafePoint {
+pub(super) struct SafePointLease {
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     refuse_below: AtomicU64,
     collect_below: AtomicU64,
     /// The end of the lease on the safe point, in nanoseconds of the monotonic clock. Until then, PD lets no version
-    /// that is visible at `refuse_below` be garbage-collected.
+    /// that is visible at `min_accepted_ts` be garbage-collected.
     good_until: AtomicU64,
     /// Held while the lease is renewed at PD, so that concurrent callers share one request.
-    asking: tokio::sync::Mutex<()>,
-    writing: Arc<InFlightPrewrites>,
+    renewal_mutex: tokio::sync::Mutex<()>,
+    prewrites: Arc<InFlightPrewrites>,
 }
 
 /// The running prewrites, counted by their start_ts.
 #[derive(Default)]
 struct InFlightPrewrites {
-    begun: Mutex<BTreeMap<Timestamp, usize>>,
-    ended: Notify,
+    count_by_start_ts: Mutex<BTreeMap<Timestamp, usize>>,
+    prewrite_ended: Notify,
 }
 
-impl SafePoint {
+impl SafePointLease {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>) -> Self {
-        SafePoint {
+        SafePointLease {
             pd,
             clock,
             refuse_below: AtomicU64::default(),
             collect_below: AtomicU64::default(),
             good_until: AtomicU64::default(),
-            asking: tokio::sync::Mutex::default(),
-            writing: Arc::default(),
+            renewal_mutex: tokio::sync::Mutex::default(),
+            prewrites: Arc::default(),
         }
     }
 
     /// Returns the oldest timestamp that the store accepts, as a read's snapshot or as a write's `start_ts`.
-    pub(super) fn refuse_below(&self) -> Timestamp {
+    pub(super) fn min_accepted_ts(&self) -> Timestamp {
         Timestamp(self.refuse_below.load(Ordering::SeqCst))
     }
 
     /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted.
-    pub(super) fn collect_below(&self) -> Timestamp {
+    pub(super) fn gc_safe_point(&self) -> Timestamp {
         Timestamp(self.collect_below.load(Ordering::SeqCst))
     }
 
     /// Records the GC safe points and the lease that PD has granted. The lease is counted from `requested_at`, which
     /// must not be later than the time at which the request was sent.
-    pub(super) fn granted(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
+    pub(super) fn record_grant(&self, requested_at: Instant, grant: &wire::SafePointGrant) {
         // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
         self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);
         self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
@@ -93,31 +93,31 @@ impl SafePoint {
 
     /// Checks that an engine snapshot taken before this call still has all versions visible at `ts`.
     pub(super) async fn check(&self, ts: Timestamp) -> Result<Result<(), wire::SnapshotTooOld>, PdError> {
-        if !self.holds() {
-            self.request_grant().await?;
+        if !self.is_valid() {
+            self.renew().await?;
         }
-        let safe_point = self.refuse_below();
+        let safe_point = self.min_accepted_ts();
         Ok(if ts >= safe_point { Ok(()) } else { Err(wire::SnapshotTooOld { ts: ts.0, safe_point: safe_point.0 }) })
     }
 
-    /// Returns whether [`SafePoint::check`] would accept `ts` without asking PD.
+    /// Returns whether [`SafePointLease::check`] would accept `ts` without asking PD.
     pub(super) fn accepts(&self, ts: Timestamp) -> bool {
-        self.holds() && ts >= self.refuse_below()
+        self.is_valid() && ts >= self.min_accepted_ts()
     }
 
-    fn holds(&self) -> bool {
+    fn is_valid(&self) -> bool {
         (self.clock.now().0.as_nanos() as u64) < self.good_until.load(Ordering::SeqCst)
     }
 
-    async fn request_grant(&self) -> Result<(), PdError> {
-        let _asking = self.asking.lock().await;
-        if self.holds() {
+    async fn renew(&self) -> Result<(), PdError> {
+        let _asking = self.renewal_mutex.lock().await;
+        if self.is_valid() {
             return Ok(());
         }
         let requested_at = self.clock.now();
         let grant = self.pd.safe_point().await?;
-        self.granted(requested_at, &grant);
-        if self.holds() {
+        self.record_grant(requested_at, &grant);
+        if self.is_valid() {
             Ok(())
         } else {
             Err(PdError::Unavailable("its answer about the safe point came too late".into()))
@@ -127,19 +127,20 @@ impl SafePoint {
     /// Registers a running prewrite, so that a search for old locks waits for it. Call it before checking its timestamp
     /// against the safe point.
     pub(super) fn begin_write(&self, start_ts: Timestamp) -> PrewriteGuard {
-        *self.writing.begun.lock().entry(start_ts).or_default() += 1;
-        PrewriteGuard { writing: self.writing.clone(), start_ts }
+        *self.prewrites.count_by_start_ts.lock().entry(start_ts).or_default() += 1;
+        PrewriteGuard { prewrites: self.prewrites.clone(), start_ts }
     }
 
     /// Completes when no prewrite with a `start_ts` below `safe_point` is running. Call `raise` first, so that no new
     /// one can start.
-    pub(super) async fn writes_ended(&self, safe_point: Timestamp) {
+    pub(super) async fn wait_for_prewrites(&self, safe_point: Timestamp) {
         loop {
-            let ended = self.writing.ended.notified();
+            let ended = self.prewrites.prewrite_ended.notified();
             let mut ended = std::pin::pin!(ended);
             // Register for the notification before the check, so that a write that ends in between is not missed.
             ended.as_mut().enable();
-            if self.writing.begun.lock().first_key_value().is_none_or(|(oldest, _)| *oldest >= safe_point) {
+            if self.prewrites.count_by_start_ts.lock().first_key_value().is_none_or(|(oldest, _)| *oldest >= safe_point)
+            {
                 return;
             }
             ended.await;
@@ -149,14 +150,14 @@ impl SafePoint {
 
 /// Registers a running prewrite until it is dropped.
 pub(super) struct PrewriteGuard {
-    writing: Arc<InFlightPrewrites>,
+    prewrites: Arc<InFlightPrewrites>,
     start_ts: Timestamp,
 }
 
 impl Drop for PrewriteGuard {
     fn drop(&mut self) {
         {
-            let mut begun = self.writing.begun.lock();
+            let mut begun = self.prewrites.count_by_start_ts.lock();
             if let Some(count) = begun.get_mut(&self.start_ts) {
                 *count -= 1;
                 if *count == 0 {
@@ -164,6 +165,6 @@ impl Drop for PrewriteGuard {
                 }
             }
         }
-        self.writing.ended.notify_waiters();
+        self.prewrites.prewrite_ended.notify_waiters();
     }
 }

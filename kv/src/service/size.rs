@@ -6,14 +6,14 @@ use proto::{
 };
 use raftstore::engine::Snapshot;
 
-use super::{Call, read::reply};
+use super::{RequestContext, read::reply};
 use crate::{Reply, mvcc::MvccError};
 
 /// If the engine estimates a range below this many bytes, the range is read to get its exact size. The estimate is poor
 /// for small ranges, because it counts only whole SST blocks and omits memtables.
 const READ_BYTES: u64 = 4 << 20;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn size(&self, request: SizeRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         let snapshot = self.snapshot().await?;

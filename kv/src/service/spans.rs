@@ -15,9 +15,9 @@ use proto::{
 use raftstore::RegionSnapshot;
 
 use super::{
-    Call,
+    RequestContext,
     caches::cache_fill::MISSES_OF_A_REQUEST,
-    read::{bypassed_locks, page_reply, reply, scan_refused, spec},
+    read::{bypassed_locks, page_reply, reply, scan_error_reply, spec},
 };
 use crate::{
     PackedRows, Reply, SHORT_SCAN_ROWS, codec,
@@ -78,19 +78,20 @@ impl SpanPages {
     }
 
     /// Returns the end of the range `rest` from which the scan continues: its start key, or its end key in reverse.
-    fn position<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
+    fn resume_key<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
         if self.spec.reverse { &mut rest.end } else { &mut rest.start }
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn scan_spans(&self, request: ScanSpansRequest) -> Result<Reply, RegionError> {
         let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let seen = bypassed_locks(own, passed);
         if self.any_replica
-            && let Some(reply) = Box::pin(self.spans_past(&spans, SpanPages::new(spec, seen.clone(), false))).await?
+            && let Some(reply) =
+                Box::pin(self.scan_spans_as_follower(&spans, SpanPages::new(spec, seen.clone(), false))).await?
         {
             return Ok(reply);
         }
@@ -102,7 +103,7 @@ impl Call<'_> {
         let pages = SpanPages::new(spec(&request), bypassed_locks(request.own, request.passed), request.keys_only);
         let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
         if let Some(error) = error {
-            return Ok(scan_refused(error));
+            return Ok(scan_error_reply(error));
         }
         let rows = PackedRows::parse(rows).expect("they were packed here");
         let mut pairs = Vec::with_capacity(rows.len());
@@ -112,23 +113,23 @@ impl Call<'_> {
     }
 
     /// Scans `spans` as a follower read. Returns `None` if the caller must serve them as a leader read instead.
-    async fn spans_past(&self, spans: &[KeyRange], pages: SpanPages) -> Result<Option<Reply>, RegionError> {
-        let Some(snapshot) = self.past_snapshot(pages.spec.read_ts) else { return self.for_the_leader() };
+    async fn scan_spans_as_follower(&self, spans: &[KeyRange], pages: SpanPages) -> Result<Option<Reply>, RegionError> {
+        let Some(snapshot) = self.follower_snapshot(pages.spec.read_ts) else { return self.fall_back_to_leader() };
         check_spans(&snapshot.region, spans)?;
         let response =
             self.read_spans(spans.to_vec(), SpanPages { uses_cache: false, ..pages }, Some(snapshot)).await?;
         match response.error {
-            Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.for_the_leader_to_clear(),
-            _ => Ok(Some(self.of_the_past(reply(Body::ScanSpans(response))))),
+            Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_on_lock(),
+            _ => Ok(Some(self.mark_as_follower_read(reply(Body::ScanSpans(response))))),
         }
     }
 
     async fn spans_as_leader(&self, spans: Vec<KeyRange>, pages: SpanPages) -> Result<ScanSpansResponse, RegionError> {
-        let announce = self.announce_read(pages.spec.read_ts, |concurrency, ts| {
+        let announce = self.prepare_read(pages.spec.read_ts, |concurrency, ts| {
             spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
         });
         if let Err(error) = announce.await? {
-            return Ok(refused(error));
+            return Ok(error_response(error));
         }
         let (region, snapshot) = match self.inner.store.leased(&self.target) {
             Some(region) => (region, None),
@@ -152,13 +153,13 @@ impl Call<'_> {
                 match self.read_span(&mut rest, &mut pages, snapshot.as_ref()) {
                     Ok(Some(end)) => break end,
                     Ok(None) => snapshot = Some(Box::pin(self.snapshot()).await?),
-                    Err(fault) => return Ok(refused(fault.into())),
+                    Err(fault) => return Ok(error_response(fault.into())),
                 }
             };
             let resume = match end {
                 PageEnd::Done => None,
                 PageEnd::More(key) => Some(key),
-                PageEnd::Locked(_) if pages.rows > 0 => Some(pages.position(&mut rest).clone()),
+                PageEnd::Locked(_) if pages.rows > 0 => Some(pages.resume_key(&mut rest).clone()),
                 PageEnd::Locked(lock) => {
                     error = Some(KeyError { kind: Some(Kind::Locked(lock)) });
                     break;
@@ -170,9 +171,9 @@ impl Call<'_> {
                 break;
             }
         }
-        Ok(match self.check_age(pages.spec.read_ts).await? {
+        Ok(match self.check_safe_point(pages.spec.read_ts).await? {
             Ok(()) => ScanSpansResponse { rows: pages.buffer.into(), pages: extents, error },
-            Err(error) => refused(error),
+            Err(error) => error_response(error),
         })
     }
 
@@ -187,7 +188,7 @@ impl Call<'_> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         while !rest.is_empty() {
             if pages.is_full() {
-                return Ok(Some(PageEnd::More(pages.position(rest).clone())));
+                return Ok(Some(PageEnd::More(pages.resume_key(rest).clone())));
             }
             let stop = match pages.uses_cache {
                 true => self.inner.caches.rows.read().scan(rest, read_ts, reverse, |key, value| {
@@ -208,7 +209,7 @@ impl Call<'_> {
                 }
                 (_, _) if pages.is_full() => continue,
                 (_, None) => return Ok(None),
-                (ScanStop::Gap, Some(snapshot)) => match self.scan_gap(rest, pages, snapshot)? {
+                (ScanStop::Gap, Some(snapshot)) => match self.scan_uncached_part(rest, pages, snapshot)? {
                     None => continue,
                     end => return Ok(end),
                 },
@@ -218,14 +219,14 @@ impl Call<'_> {
                 Ok(value) => value.iter().for_each(|value| pages.push(&key, value)),
                 Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
             }
-            *pages.position(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
+            *pages.resume_key(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
         }
         Ok(Some(PageEnd::Done))
     }
 
     /// Scans the part of `rest` that the row cache cannot serve, from the engine. Returns `None` if the caller should
     /// continue in the cache, at the updated `rest`. Otherwise returns why the page has ended.
-    fn scan_gap(
+    fn scan_uncached_part(
         &self,
         rest: &mut KeyRange,
         pages: &mut SpanPages,
@@ -233,22 +234,22 @@ impl Call<'_> {
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         let border = pages.uses_cache.then(|| self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse));
-        let Some(border) = border.flatten() else { return self.scan_row_store(rest, pages, snapshot).map(Some) };
+        let Some(border) = border.flatten() else { return self.scan_engine(rest, pages, snapshot).map(Some) };
         let gap = match reverse {
             true => KeyRange::new(border.clone(), rest.end.clone()),
             false => KeyRange::new(rest.start.clone(), border.clone()),
         };
-        let end = self.scan_row_store(&gap, pages, snapshot)?;
+        let end = self.scan_engine(&gap, pages, snapshot)?;
         if !matches!(end, PageEnd::Done) {
             return Ok(Some(end));
         }
-        *pages.position(rest) = border;
+        *pages.resume_key(rest) = border;
         Ok(None)
     }
 
     /// Scans `rest` in the engine, bypassing the row cache, until the response is full. If the scan was short, queues
     /// its key range for loading into the cache.
-    fn scan_row_store(
+    fn scan_engine(
         &self,
         rest: &KeyRange,
         pages: &mut SpanPages,
@@ -281,6 +282,6 @@ fn check_spans(region: &proto::Region, spans: &[KeyRange]) -> Result<(), RegionE
     }
 }
 
-fn refused(error: KeyError) -> ScanSpansResponse {
+fn error_response(error: KeyError) -> ScanSpansResponse {
     ScanSpansResponse { error: Some(error), ..ScanSpansResponse::default() }
 }

@@ -17,8 +17,8 @@ use crate::{
 };
 
 use super::{
-    Call,
-    locking::place_of,
+    RequestContext,
+    locking::lock_scope_of,
     read::reply,
     write::{LatchedSnapshot, row_lock_of},
 };
@@ -29,7 +29,7 @@ const MAX_LOCKS: usize = 1024;
 /// locks.
 const MAX_VISITED: usize = 16_384;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `stage`.
     pub(super) async fn spill(
         &self,
@@ -37,11 +37,11 @@ impl Call<'_> {
         keys: &[Bytes],
         stage: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
-        let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
-        let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
+        let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
+        let blocker = |m: &Mutation| self.inner.row_locks.blocker(&m.key, owner, row_lock_of(m.kind()), place);
         let evaluated = txn::spill(&self.latched_reader(&stage.snapshot, keys), &request, &blocker);
         match evaluated {
-            Ok((batch, response)) => self.finish(stage, batch, None, None).await.map(|()| response),
+            Ok((batch, response)) => self.propose_and_release(stage, batch, None, None).await.map(|()| response),
             Err(fault) => Ok(txn::prewrite_failed(fault.into())),
         }
     }
@@ -50,7 +50,7 @@ impl Call<'_> {
         let answer = |response| Ok(reply(Body::DropGenerations(response)));
         let refuse = |error| DropGenerationsResponse { error: Some(error), ..Default::default() };
         let range = request.range.clone().unwrap_or_default().into();
-        let (keys, resume_key) = match self.own_locks(Timestamp(request.start_ts), range).await? {
+        let (keys, resume_key) = match self.scan_txn_locks(Timestamp(request.start_ts), range).await? {
             Ok(found) => found,
             Err(fault) => return answer(refuse(fault.into())),
         };
@@ -58,12 +58,12 @@ impl Call<'_> {
             let (batch, rest) = txn::drop_generations(reader, &request, &keys)?;
             Ok((batch, DropGenerationsResponse { error: None, resume_key: rest.unwrap_or_else(|| resume_key.clone()) }))
         };
-        answer(self.write(&keys, None, evaluate, refuse).await?)
+        answer(self.run_write_command(&keys, None, evaluate, refuse).await?)
     }
 
     /// Returns a batch of the keys that a transaction has locked in `range`, and the key to resume at (empty at the
     /// end). The search takes no latches, so the caller must read the locks again under latches.
-    pub(super) async fn own_locks(
+    pub(super) async fn scan_txn_locks(
         &self,
         start_ts: Timestamp,
         range: KeyRange,

@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{Call, Service};
+use super::{RequestContext, Service};
 use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
@@ -49,7 +49,7 @@ impl Service {
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
     pub(super) async fn throttle(&self, bytes: usize) {
         let (inner, region) = (self.inner, self.target.region);

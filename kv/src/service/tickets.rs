@@ -5,10 +5,10 @@ use proto::{
     wire::{RegionError, TicketsRequest, TicketsResponse, kv_response::Body},
 };
 
-use super::{Call, check_keys, read::reply};
-use crate::{Reply, tickets::TicketStock};
+use super::{RequestContext, check_keys, read::reply};
+use crate::{Reply, tickets::CachedSequenceValues};
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn tickets(
         &self,
         TicketsRequest { key, tag, take, deposit }: TicketsRequest,
@@ -23,7 +23,7 @@ impl Call<'_> {
                 if let Some(deposit) = deposit
                     && (Timestamp(deposit.commit_ts), deposit.region_id, deposit.term) == (commit_ts, region_id, term)
                 {
-                    tickets.deposit(&key, TicketStock { commit_ts, tag, left: deposit.count });
+                    tickets.deposit(&key, CachedSequenceValues { commit_ts, tag, remaining: deposit.count });
                 }
                 (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
             }

@@ -17,12 +17,12 @@ use crate::{
     txn::{self, PrewriteMode, Validity},
 };
 
-use super::{Call, locking::place_of, read::reply, write::LatchedSnapshot};
+use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedSnapshot};
 
 /// Maximum number of spans in one request.
 const MAX_SPANS: usize = 4096;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Checks that a serializable transaction's reads are unchanged at `request.at_ts`. Like a read, this makes later
     /// commits on the store choose a timestamp that is not lower.
     pub(super) async fn validate(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
@@ -32,10 +32,10 @@ impl Call<'_> {
             Ok(spans) => spans,
             Err(fault) => return Ok(refuse(fault.into())),
         };
-        if !self.inner.plant.has(Planted::ValidateWithoutMaxTs) {
+        if !self.inner.planted_bug.has(Planted::ValidateWithoutMaxTs) {
             let own_start_ts = Timestamp(request.start_ts);
             let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own_start_ts, &spans, at);
-            if let Err(refused) = self.announce_read(Timestamp(request.at_ts), in_flight).await? {
+            if let Err(refused) = self.prepare_read(Timestamp(request.at_ts), in_flight).await? {
                 return Ok(refuse(refused));
             }
         }
@@ -47,7 +47,7 @@ impl Call<'_> {
         }
         // Refuse a transaction that started below the GC safe point. A delete that conflicts with its reads may already
         // be garbage-collected, and would go unnoticed.
-        if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
+        if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             return Ok(refuse(refused));
         }
         Ok(match txn::validate(&self.reader(&snapshot), &request) {
@@ -59,13 +59,14 @@ impl Call<'_> {
     /// Handles a transaction's request to come earlier in the serial order than its commit timestamp. The request is
     /// refused if the transaction's writes conflict with reads on this node (`client/reorder.rs`).
     pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
-        let accepted = self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.receive(request));
+        let accepted =
+            self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.handle_reorder_request(request));
         reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
     /// Runs the 1PC of a serializable transaction whose reads and writes all lie in this region. Locks the written keys
     /// in memory, chooses the commit timestamp, and commits only if the reads are unchanged at that timestamp.
-    pub(super) async fn prewrite_read(
+    pub(super) async fn validate_and_commit_1pc(
         &self,
         request: PrewriteRequest,
         keys: Vec<Bytes>,
@@ -76,15 +77,15 @@ impl Call<'_> {
             Ok(spans) => spans,
             Err(fault) => return refuse(fault),
         };
-        self.know_reads(&stage.snapshot).await?;
+        self.sync_max_ts(&stage.snapshot).await?;
         let owner = Timestamp(request.start_ts);
         let floor = owner.max(Timestamp(request.min_commit_ts));
         let concurrency = &self.inner.concurrency;
         let published = concurrency.publish(keys.clone(), owner);
-        let floor = self.floor_above_reads(&published, floor, request.newest_reads).await?;
+        let floor = self.min_commit_ts_above_reads(&published, floor, request.newest_reads).await?;
         let chosen = published.choose_as_reader(floor);
         let commit_ts = chosen.commit_ts;
-        if self.inner.plant.has(Planted::MaxTsAboveTso) {
+        if self.inner.planted_bug.has(Planted::MaxTsAboveTso) {
             concurrency.raise(commit_ts);
         }
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {
@@ -93,7 +94,7 @@ impl Call<'_> {
         // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has
         // changed since the first snapshot, the proposal is refused.
         let snapshot = self.snapshot().await?;
-        if let Err(refused) = self.check_age(owner).await? {
+        if let Err(refused) = self.check_safe_point(owner).await? {
             return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refused) {
                 Ok(response) => response,
                 Err(fault) => txn::prewrite_failed(fault.into()),
@@ -104,7 +105,7 @@ impl Call<'_> {
                 return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
             }
         }
-        let place = place_of(&stage.snapshot);
+        let place = lock_scope_of(&stage.snapshot);
         let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
         let evaluate = || {
             let reader = self.reader(&snapshot);
@@ -123,8 +124,8 @@ impl Call<'_> {
         match evaluate() {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
-                let freed = committed.then(|| self.inner.rows.freed(owner, &keys)).flatten();
-                self.finish(stage, batch, Some(published), freed).await.map(|()| response)
+                let freed = committed.then(|| self.inner.row_locks.release_on_apply(owner, &keys)).flatten();
+                self.propose_and_release(stage, batch, Some(published), freed).await.map(|()| response)
             }
             Err(fault) => refuse(fault),
         }

@@ -14,7 +14,7 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
     Reply,
-    client::cover_up_to,
+    client::set_covered_check_ts,
     concurrency::{LeadershipPeriod, MemoryLockGuard},
     mvcc::{MvccError, Reader},
     planted::Planted,
@@ -22,8 +22,8 @@ use crate::{
 };
 
 use super::{
-    Call, callers::WriteGuard, check_keys, latch_table::LatchGuard, lock_table::ReleaseOnApply, locking::place_of,
-    proposal::Proposal, read::reply, safe_point::PrewriteGuard,
+    RequestContext, callers::WriteGuard, check_keys, latch_table::LatchGuard, lock_table::ReleaseOnApply,
+    locking::lock_scope_of, proposal::Proposal, read::reply, safe_point::PrewriteGuard,
 };
 
 /// Maximum number of locks resolved together, so that their log entry does not delay later entries for long.
@@ -31,21 +31,21 @@ const MAX_NEIGHBOURS: u32 = 4096;
 
 /// A write's latches, and the snapshot taken under them.
 pub(super) struct LatchedSnapshot {
-    pub(super) turn: LatchGuard,
+    pub(super) latch_guard: LatchGuard,
     pub(super) snapshot: RegionSnapshot,
     /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
     prewrite_guard: Option<PrewriteGuard>,
-    writes: WriteGuard,
+    write_guard: WriteGuard,
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
         let bytes =
             request.mutations.iter().map(|write| write.key.len() + write.value.len() + write.history.len()).sum();
         self.throttle(bytes).await;
         if request.leader_takes_floor {
-            self.take_floor(&mut request).await?;
+            self.fetch_min_commit_ts(&mut request).await?;
         }
         let newest = Timestamp(request.start_ts.max(request.min_commit_ts).max(request.validated_ts));
         if let Err(refused) = self.check_timestamp(newest).await? {
@@ -55,7 +55,7 @@ impl Call<'_> {
         // them. Queue them for loading.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
-            if self.inner.plant.has(Planted::TrustSpeculativeRead) {
+            if self.inner.planted_bug.has(Planted::TrustSpeculativeRead) {
                 (write.is_speculative, write.seen_ts) = (false, u64::MAX);
             }
         }
@@ -66,8 +66,8 @@ impl Call<'_> {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
-        let stage = LatchedSnapshot { prewrite_guard: Some(begun), ..self.stage(&keys).await? };
-        if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
+        let stage = LatchedSnapshot { prewrite_guard: Some(begun), ..self.latch_and_snapshot(&keys).await? };
+        if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
             let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
             return Ok(answer(response));
@@ -76,49 +76,49 @@ impl Call<'_> {
             return self.spill(request, &keys, stage).await.map(answer);
         }
         if !request.reads.is_empty() && request.try_one_pc {
-            return self.prewrite_read(request, keys, stage).await.map(answer);
+            return self.validate_and_commit_1pc(request, keys, stage).await.map(answer);
         }
         let decides = request.try_one_pc || request.async_commit;
         let (mode, published) = match decides {
             false => (PrewriteMode::Locks, None),
-            true => match self.announce_write(&stage.snapshot, keys.clone(), &request).await? {
+            true => match self.lock_keys_in_memory(&stage.snapshot, keys.clone(), &request).await? {
                 (Some(commit_ts), published) if request.try_one_pc => (PrewriteMode::OnePc(commit_ts), Some(published)),
                 (Some(min_commit_ts), published) => (PrewriteMode::Async(min_commit_ts), Some(published)),
                 (None, _) => (PrewriteMode::Locks, None),
             },
         };
-        let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
+        let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
         let evaluated = txn::prewrite(&self.latched_reader(&stage.snapshot, &keys), &request, mode, &blocker);
         match evaluated {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
-                let freed = committed.then(|| self.inner.rows.freed(owner, &keys)).flatten();
-                self.finish(stage, batch, published, freed).await.map(|()| answer(response))
+                let freed = committed.then(|| self.inner.row_locks.release_on_apply(owner, &keys)).flatten();
+                self.propose_and_release(stage, batch, published, freed).await.map(|()| answer(response))
             }
             Err(fault) => Ok(answer(txn::prewrite_failed(fault.into()))),
         }
     }
 
     /// Fetches a timestamp from PD on the client's behalf, and makes it the request's `min_commit_ts`.
-    async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
-        request.newest_reads = self.inner.concurrency.newest().told();
-        if !self.inner.plant.has(Planted::SkipLeaderFloor) {
+    async fn fetch_min_commit_ts(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
+        request.newest_reads = self.inner.concurrency.newest_reads().read_counter();
+        if !self.inner.planted_bug.has(Planted::SkipLeaderFloor) {
             request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
         }
-        cover_up_to(&mut request.mutations, Timestamp(request.min_commit_ts));
+        set_covered_check_ts(&mut request.mutations, Timestamp(request.min_commit_ts));
         Ok(())
     }
 
     /// Locks the keys of a 1PC or async commit in memory, and chooses a commit timestamp above every read served by
     /// this or an earlier leader. Returns no timestamp if the request demands a specific one that is already too low.
-    async fn announce_write(
+    async fn lock_keys_in_memory(
         &self,
         snapshot: &RegionSnapshot,
         keys: Vec<Bytes>,
         request: &PrewriteRequest,
     ) -> Result<(Option<Timestamp>, MemoryLockGuard), RegionError> {
-        self.know_reads(snapshot).await?;
+        self.sync_max_ts(snapshot).await?;
         let floor = Timestamp(request.start_ts.max(request.min_commit_ts));
         let published = self.inner.concurrency.publish(keys, Timestamp(request.start_ts));
         if request.validated_ts != 0 {
@@ -132,9 +132,9 @@ impl Call<'_> {
                 && published.choose_commit_ts(floor) == floor.next();
             return Ok((is_free.then(|| floor.next()), published));
         }
-        let floor = self.floor_above_reads(&published, floor, request.newest_reads).await?;
+        let floor = self.min_commit_ts_above_reads(&published, floor, request.newest_reads).await?;
         let commit_ts = published.choose_commit_ts(floor);
-        let commit_ts = if self.inner.plant.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
+        let commit_ts = if self.inner.planted_bug.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
         Ok((Some(commit_ts), published))
     }
 
@@ -146,14 +146,15 @@ impl Call<'_> {
         owner: Timestamp,
         place: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
-        let rows = &self.inner.rows;
-        let is_lost =
-            write.guard.is_some_and(|guard| !rows.holds(std::slice::from_ref(&write.key), owner, guard.into(), place));
+        let rows = &self.inner.row_locks;
+        let is_lost = write.guard.is_some_and(|guard| {
+            !rows.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), place)
+        });
         if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
     }
 
     fn was_read_since(&self, published: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
-        !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(newest_reads)
+        !self.inner.planted_bug.has(Planted::ForgetNewestReads) && published.was_read_since(newest_reads)
     }
 
     /// Returns the lower bound for a write's commit timestamp, normally `floor`. If a latest-version read may have read
@@ -161,7 +162,7 @@ impl Call<'_> {
     /// read.
     ///
     /// `newest_reads` is the count of such reads that the store had reported before `floor` was fetched (`newest.rs`).
-    pub(super) async fn floor_above_reads(
+    pub(super) async fn min_commit_ts_above_reads(
         &self,
         published: &MemoryLockGuard,
         floor: Timestamp,
@@ -174,13 +175,13 @@ impl Call<'_> {
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, RegionError> {
-        let fresh = self.before_deadline("asking PD for a timestamp", self.inner.pd_time.fresh()).await?;
+        let fresh = self.before_deadline("asking PD for a timestamp", self.inner.pd_time.fresh_ts()).await?;
         fresh.map_err(|pd| RegionError::server_busy(&format!("{pd}; for a commit timestamp"), super::BUSY_BACKOFF_MS))
     }
 
     /// Makes sure that `max_ts` is above all reads that earlier leaders of the region have served. This takes one
     /// timestamp from PD after each election, split or merge.
-    pub(super) async fn know_reads(&self, snapshot: &RegionSnapshot) -> Result<(), RegionError> {
+    pub(super) async fn sync_max_ts(&self, snapshot: &RegionSnapshot) -> Result<(), RegionError> {
         let concurrency = &self.inner.concurrency;
         let (region, version) = (snapshot.region.id, snapshot.region.epoch.version);
         let leadership = LeadershipPeriod { term: snapshot.term, version };
@@ -196,7 +197,8 @@ impl Call<'_> {
             return Ok(reply(Body::Commit(refuse(refused))));
         }
         let ends = Some(Timestamp(request.start_ts));
-        let response = self.write(&request.keys, ends, |reader| txn::commit(reader, &request), refuse).await?;
+        let response =
+            self.run_write_command(&request.keys, ends, |reader| txn::commit(reader, &request), refuse).await?;
         if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
             self.inner.caches.pushed_commits.lock().insert(request.start_ts);
         }
@@ -206,7 +208,8 @@ impl Call<'_> {
     pub(super) async fn rollback(&self, request: RollbackRequest) -> Result<Reply, RegionError> {
         let refuse = |error| RollbackResponse { error: Some(error), committed_ts: 0 };
         let ends = Some(Timestamp(request.start_ts));
-        let response = self.write(&request.keys, ends, |reader| txn::rollback(reader, &request), refuse).await?;
+        let response =
+            self.run_write_command(&request.keys, ends, |reader| txn::rollback(reader, &request), refuse).await?;
         Ok(reply(Body::Rollback(response)))
     }
 
@@ -218,10 +221,10 @@ impl Call<'_> {
         let keys = std::slice::from_ref(&request.primary);
         let evaluate = |reader: &Reader<'_>| {
             let (batch, response) = txn::check_txn(reader, &request)?;
-            let unsaid = response.passed && self.inner.plant.has(Planted::SkipMinCommitTsPush);
+            let unsaid = response.passed && self.inner.planted_bug.has(Planted::SkipMinCommitTsPush);
             Ok((if unsaid { Batch::default() } else { batch }, response))
         };
-        let response = self.write(keys, None, evaluate, refuse).await?;
+        let response = self.run_write_command(keys, None, evaluate, refuse).await?;
         Ok(reply(Body::CheckTxn(response)))
     }
 
@@ -229,10 +232,10 @@ impl Call<'_> {
         let refuse = |error| CheckSecondariesResponse { outcome: None, error: Some(error) };
         let evaluate = |reader: &Reader<'_>| {
             let (batch, response) = txn::check_secondaries(reader, &request)?;
-            let batch = if self.inner.plant.has(Planted::LateSecondary) { Batch::default() } else { batch };
+            let batch = if self.inner.planted_bug.has(Planted::LateSecondary) { Batch::default() } else { batch };
             Ok((batch, response))
         };
-        let response = self.write(&request.keys, None, evaluate, refuse).await?;
+        let response = self.run_write_command(&request.keys, None, evaluate, refuse).await?;
         Ok(reply(Body::CheckSecondaries(response)))
     }
 
@@ -240,7 +243,7 @@ impl Call<'_> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
         let mut resume_key = Bytes::new();
         if let Some(range) = request.range.take() {
-            match self.own_locks(Timestamp(request.start_ts), range.into()).await? {
+            match self.scan_txn_locks(Timestamp(request.start_ts), range.into()).await? {
                 Ok((keys, resume)) => (request.keys, resume_key) = (keys, resume),
                 Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
             }
@@ -251,7 +254,8 @@ impl Call<'_> {
             return Ok(reply(Body::Resolve(refuse(fault.into()))));
         }
         let ends = Some(Timestamp(request.start_ts));
-        let response = self.write(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
+        let response =
+            self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
@@ -273,7 +277,7 @@ impl Call<'_> {
     pub(super) async fn heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {
         let refuse = |error| HeartbeatTxnResponse { error: Some(error), ttl_ms: 0 };
         let keys = std::slice::from_ref(&request.primary);
-        let response = self.write(keys, None, |reader| txn::heartbeat(reader, &request), refuse).await?;
+        let response = self.run_write_command(keys, None, |reader| txn::heartbeat(reader, &request), refuse).await?;
         Ok(reply(Body::HeartbeatTxn(response)))
     }
 
@@ -284,7 +288,7 @@ impl Call<'_> {
         }
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let turn = self.before_deadline("waiting for latches", self.inner.turns.take_all()).await?;
+        let turn = self.before_deadline("waiting for latches", self.inner.latches.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
@@ -299,7 +303,7 @@ impl Call<'_> {
     /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If `ends`
     /// names a transaction, its row locks on `keys` are released once the batch is applied. `refuse` turns a key error
     /// into the command's response.
-    pub(super) async fn write<R>(
+    pub(super) async fn run_write_command<R>(
         &self,
         keys: &[Bytes],
         ends: Option<Timestamp>,
@@ -309,12 +313,12 @@ impl Call<'_> {
         if let Err(fault) = check_order(keys) {
             return Ok(refuse(fault.into()));
         }
-        let stage = self.stage(keys).await?;
+        let stage = self.latch_and_snapshot(keys).await?;
         let evaluated = evaluate(&self.reader(&stage.snapshot));
         match evaluated {
             Ok((batch, response)) => {
-                let freed = ends.and_then(|owner| self.inner.rows.freed(owner, keys));
-                self.finish(stage, batch, None, freed).await.map(|()| response)
+                let freed = ends.and_then(|owner| self.inner.row_locks.release_on_apply(owner, keys));
+                self.propose_and_release(stage, batch, None, freed).await.map(|()| response)
             }
             Err(fault) => {
                 tracing::error!(region = %self.target.region, %fault, "stored transactions can't be read");
@@ -323,19 +327,19 @@ impl Call<'_> {
         }
     }
 
-    async fn stage(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
-        let turn = self.before_deadline("waiting for latches", self.inner.turns.take(keys)).await?;
+    async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
+        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
         let writes = self.begin_write()?;
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, keys.iter().map(|k| k.as_ref()))?;
-        Ok(LatchedSnapshot { turn, snapshot, prewrite_guard: None, writes })
+        Ok(LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: None, write_guard: writes })
     }
 
     pub(super) fn reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
         Reader::new(snapshot.engine.as_ref())
     }
 
-    pub(super) async fn finish(
+    pub(super) async fn propose_and_release(
         &self,
         stage: LatchedSnapshot,
         batch: Batch,
@@ -345,8 +349,8 @@ impl Call<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        let LatchedSnapshot { turn, snapshot, prewrite_guard: begun, writes } = stage;
-        let planted = self.inner.plant.has(Planted::UnlockRefusedCommit);
+        let LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: begun, write_guard: writes } = stage;
+        let planted = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let then = move |applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
             // this write in flight, and the next row lock owner must find the latches free.

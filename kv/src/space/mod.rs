@@ -163,14 +163,14 @@ impl Namespaces {
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let mut retry = self.client.retry();
         loop {
-            match self.create_once(name, mode).await {
+            match self.try_create(name, mode).await {
                 Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
                 other => return other,
             }
         }
     }
 
-    async fn create_once(&self, name: &str, mode: Mode) -> Result<Namespace> {
+    async fn try_create(&self, name: &str, mode: Mode) -> Result<Namespace> {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
@@ -244,17 +244,17 @@ impl Namespaces {
         check_changes(changes)?;
         let mut retry = self.client.retry();
         loop {
-            match self.write_once(namespace, changes).await {
+            match self.try_write(namespace, changes).await {
                 Err(e) if e.is_retryable() => retry.pause(e).await?,
                 other => return Ok(other?),
             }
         }
     }
 
-    async fn write_once(&self, namespace: &Namespace, changes: &[Change]) -> std::result::Result<(), Error> {
+    async fn try_write(&self, namespace: &Namespace, changes: &[Change]) -> std::result::Result<(), Error> {
         let txn = self.client.begin().await?;
         for (key, value) in changes {
-            set(&txn, keys::encode(namespace.keyspace, key), value.as_deref())?;
+            put_or_delete(&txn, keys::encode(namespace.keyspace, key), value.as_deref())?;
         }
         txn.commit(OWN_START).await.map(drop)
     }
@@ -272,14 +272,14 @@ impl Namespaces {
         let key = keys::encode(namespace.keyspace, key);
         let mut retry = self.client.retry();
         loop {
-            match self.swap_once(&key, expected, value).await {
+            match self.try_compare_and_swap(&key, expected, value).await {
                 Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
                 other => return other,
             }
         }
     }
 
-    async fn swap_once(
+    async fn try_compare_and_swap(
         &self,
         key: &Bytes,
         expected: Option<&Bytes>,
@@ -291,8 +291,8 @@ impl Namespaces {
         if there.as_ref() != expected {
             return Ok(Err(there));
         }
-        let txn = if self.client.has(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
-        set(&txn, key.clone(), value.map(|v| &v[..]))?;
+        let txn = if self.client.has_planted_bug(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
+        put_or_delete(&txn, key.clone(), value.map(|v| &v[..]))?;
         txn.commit(OWN_START).await?;
         Ok(Ok(()))
     }
@@ -310,7 +310,7 @@ impl Namespaces {
 
     /// Like `scan`, but returns the undecoded records instead of the values.
     pub async fn scan_stored(&self, namespace: &Namespace, query: &ScanQuery) -> Result<SpacePage> {
-        let (mut range, read_ts) = self.scan_range(namespace, query).await?;
+        let (mut range, read_ts) = self.remaining_scan_range(namespace, query).await?;
         if range.is_empty() {
             return Ok(SpacePage::default());
         }
@@ -344,7 +344,11 @@ impl Namespaces {
     }
 
     /// Returns the range that is left to scan, and the scan's timestamp.
-    async fn scan_range(&self, namespace: &Namespace, query: &ScanQuery) -> Result<(proto::KeyRange, Timestamp)> {
+    async fn remaining_scan_range(
+        &self,
+        namespace: &Namespace,
+        query: &ScanQuery,
+    ) -> Result<(proto::KeyRange, Timestamp)> {
         for border in [&query.start, &query.end] {
             if border.len() > KEY_BYTES_MAX {
                 return Err(SpaceError::Bad(format!("a border of a scan has up to {KEY_BYTES_MAX} bytes")));
@@ -374,14 +378,14 @@ impl Namespaces {
     pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let mut retry = self.client.retry();
         loop {
-            match self.merge_once(keyspace, writes).await {
+            match self.try_merge(keyspace, writes).await {
                 Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
                 other => return other,
             }
         }
     }
 
-    async fn merge_once(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
+    async fn try_merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let encoded: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
         let there = txn.get_many(&encoded).await?;
@@ -401,7 +405,7 @@ impl Namespaces {
 /// just fetched its start timestamp.
 const OWN_START: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
 
-fn set(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {
+fn put_or_delete(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {
     match value {
         Some(value) => txn.put(key, keys::encode_value(value)),
         None => txn.delete(key),

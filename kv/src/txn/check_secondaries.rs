@@ -8,7 +8,7 @@ use proto::{
 
 use crate::mvcc::{MvccError, Reader};
 
-use super::keep_out;
+use super::put_rollback_record;
 
 /// Checks whether an async commit has locked all of the given keys. Writes a rollback record on each key that is
 /// neither locked nor committed, so that the transaction can never commit.
@@ -32,7 +32,7 @@ pub fn check_secondaries(
         } else {
             rolled_back = true;
             if !reader.is_rolled_back(key, start_ts)? {
-                keep_out(&mut batch, key, start_ts);
+                put_rollback_record(&mut batch, key, start_ts);
             }
         }
     }

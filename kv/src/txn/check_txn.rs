@@ -10,7 +10,7 @@ use proto::{
 
 use crate::mvcc::{Lock, MvccError, Reader};
 
-use super::{keep_out, key_error};
+use super::{key_error, put_rollback_record};
 
 /// Determines a transaction's status from its primary key, and rolls it back if its TTL has expired at `current_ts`. An
 /// expired async commit is not rolled back, because it may have succeeded: the caller must check its other keys.
@@ -25,7 +25,7 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
             // Always write a rollback record, so that a late prewrite cannot revive the transaction after this answer.
             // `roll_back_lock` would skip the record if the lock named another key as its primary.
             batch.delete(Cf::Lock, primary.clone());
-            keep_out(&mut batch, primary, start_ts);
+            put_rollback_record(&mut batch, primary, start_ts);
             Outcome::RolledBack(true)
         } else {
             let ends_ms = start_ts.physical_ms().saturating_add(lock.ttl_ms);
@@ -41,7 +41,7 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
     } else if reader.is_rolled_back(primary, start_ts)? {
         Outcome::RolledBack(true)
     } else if request.rollback_if_absent {
-        keep_out(&mut batch, primary, start_ts);
+        put_rollback_record(&mut batch, primary, start_ts);
         Outcome::RolledBack(true)
     } else {
         let absent = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };

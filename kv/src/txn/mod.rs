@@ -84,12 +84,12 @@ fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp
 fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     batch.delete(Cf::Lock, key.clone());
     if lock.primary == key {
-        keep_out(batch, key, lock.start_ts);
+        put_rollback_record(batch, key, lock.start_ts);
     }
 }
 
 /// Adds a rollback record of transaction `start_ts` for `key`, so that a late prewrite of that key fails. Two-phase
 /// commit checks these records only on the primary key; async commit checks them on all keys.
-fn keep_out(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
+fn put_rollback_record(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
     batch.put(Cf::Lock, codec::versioned(key, start_ts), rollback_record());
 }

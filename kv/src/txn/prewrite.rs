@@ -38,7 +38,7 @@ pub(super) struct OwnLock {
     /// The lock's minimum commit timestamp.
     min_commit_ts: Timestamp,
     /// Whether it is an async-commit lock.
-    decides: bool,
+    is_async_commit: bool,
 }
 
 /// The reason why a key is not prewritten.
@@ -68,8 +68,8 @@ pub fn prewrite(
             Some(PrewriteConflict::OwnLock(lock)) => *own_lock = Some(lock),
             Some(PrewriteConflict::Error(kind)) => {
                 let response = match reader.commit_of(&mutation.key, start_ts)? {
-                    Some(commit_ts) => committed(commit_ts),
-                    None => refused(kind),
+                    Some(commit_ts) => committed_response(commit_ts),
+                    None => error_response(kind),
                 };
                 return Ok((Batch::default(), response));
             }
@@ -86,22 +86,22 @@ pub fn prewrite(
     };
     if request.max_commit_ts != 0 && at_least.0 >= request.max_commit_ts {
         let fenced = CommitFenced { max_commit_ts: request.max_commit_ts, needed_commit_ts: at_least.0 };
-        return Ok((Batch::default(), refused(Kind::CommitFenced(fenced))));
+        return Ok((Batch::default(), error_response(Kind::CommitFenced(fenced))));
     }
     let mut batch = Batch::default();
     // Locks from an earlier attempt keep their `min_commit_ts`, because other clients may already have relied on it.
-    let new = OwnLock { min_commit_ts: at_least, decides: matches!(mode, PrewriteMode::Async(_)) };
+    let new = OwnLock { min_commit_ts: at_least, is_async_commit: matches!(mode, PrewriteMode::Async(_)) };
     let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
         let effective_lock = own_lock.unwrap_or(new);
         min_commit_ts = min_commit_ts.max(effective_lock.min_commit_ts);
-        decided &= effective_lock.decides;
+        decided &= effective_lock.is_async_commit;
         if own_lock.is_none() {
             write(&mut batch, request, mutation, mode, at_least);
         }
     }
     let response = match mode {
-        PrewriteMode::OnePc(commit_ts) => committed(commit_ts),
+        PrewriteMode::OnePc(commit_ts) => committed_response(commit_ts),
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
             PrewriteResponse { min_commit_ts: min_commit_ts.0, undecided: !decided, ..Default::default() }
         }
@@ -118,7 +118,7 @@ pub fn prewrite_too_old(
 ) -> Result<PrewriteResponse, MvccError> {
     for mutation in &request.mutations {
         if let Some(commit_ts) = reader.commit_of(&mutation.key, Timestamp(request.start_ts))? {
-            return Ok(committed(commit_ts));
+            return Ok(committed_response(commit_ts));
         }
     }
     Ok(prewrite_failed(refused))
@@ -150,7 +150,7 @@ pub(super) fn prewrite_conflict(
             }
             true => {
                 let (min_commit_ts, decides) = (lock.min_commit_ts, lock.secondaries.is_some());
-                PrewriteConflict::OwnLock(OwnLock { min_commit_ts, decides })
+                PrewriteConflict::OwnLock(OwnLock { min_commit_ts, is_async_commit: decides })
             }
             false => PrewriteConflict::Error(Kind::Locked(lock.to_wire(key))),
         }));
@@ -223,10 +223,10 @@ fn write(
     }
 }
 
-fn committed(commit_ts: Timestamp) -> PrewriteResponse {
+fn committed_response(commit_ts: Timestamp) -> PrewriteResponse {
     PrewriteResponse { one_pc_commit_ts: commit_ts.0, ..Default::default() }
 }
 
-fn refused(kind: Kind) -> PrewriteResponse {
+fn error_response(kind: Kind) -> PrewriteResponse {
     prewrite_failed(key_error(kind))
 }

@@ -8,7 +8,7 @@ use proto::{
 
 use crate::mvcc::{MvccError, Reader};
 
-use super::{keep_out, roll_back_lock};
+use super::{put_rollback_record, roll_back_lock};
 
 /// Returns the batch that rolls back the keys. If one of them is committed, changes nothing and returns the commit
 /// timestamp.
@@ -22,7 +22,7 @@ pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch
             return Ok((Batch::default(), RollbackResponse { error: None, committed_ts: commit_ts.0 }));
         } else if !reader.is_rolled_back(key, start_ts)? {
             // The prewrite may still arrive, so write a rollback record.
-            keep_out(&mut batch, key, start_ts);
+            put_rollback_record(&mut batch, key, start_ts);
         }
     }
     Ok((batch, RollbackResponse::default()))

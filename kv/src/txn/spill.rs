@@ -58,8 +58,8 @@ pub fn spill(
                     OwnLockAction::Refused(kind) => return refuse(kind),
                 }
             }
-            other => match prewrite_conflict(reader, request, &oldest(mutation), other, row_blocker)? {
-                None => first(request, mutation),
+            other => match prewrite_conflict(reader, request, &oldest_write(mutation), other, row_blocker)? {
+                None => new_spilled_lock(request, mutation),
                 // The transaction has already committed this key, so the request is a delayed duplicate.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
                     return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
@@ -78,7 +78,7 @@ pub fn spill(
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
         }
         let record = lock.encode();
-        if overflows(&mut bytes, &record) && request.accepts_partial {
+        if charge_and_check_overflow(&mut bytes, &record) && request.accepts_partial {
             let unwritten = (request.mutations.len() - at) as u32;
             return Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }));
         }
@@ -102,7 +102,7 @@ pub fn drop_generations(
             entries.retain(|entry| entry.generation <= request.keep);
             back.history = history::encode(entries, back.put_value());
             let record = back.encode();
-            if overflows(&mut bytes, &record) {
+            if charge_and_check_overflow(&mut bytes, &record) {
                 return Ok((batch, Some(key.clone())));
             }
             batch.put(Cf::Lock, key.clone(), record);
@@ -112,7 +112,7 @@ pub fn drop_generations(
 }
 
 /// Adds `record` to `batch_bytes`, and returns whether it must be left to another batch.
-fn overflows(batch_bytes: &mut usize, record: &Bytes) -> bool {
+fn charge_and_check_overflow(batch_bytes: &mut usize, record: &Bytes) -> bool {
     let is_first = *batch_bytes == 0;
     *batch_bytes += record.len();
     !is_first && *batch_bytes > MAX_BATCH_BYTES
@@ -126,10 +126,10 @@ enum OwnLockAction {
     Refused(Kind),
 }
 
-fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
-    let (kind, value) = write_of(mutation);
+fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
+    let (kind, value) = kind_and_value(mutation);
     let start_ts = Timestamp(request.start_ts);
-    let earlier = mutation.earlier.iter().map(earlier_of).collect();
+    let earlier = mutation.earlier.iter().map(to_superseded_write).collect();
     Lock {
         kind,
         start_ts,
@@ -159,7 +159,7 @@ fn action_on_own_lock(
     if spilled.spill >= request.spill || (is_lock_only && mutation.history.is_empty()) {
         return Ok(OwnLockAction::Stands);
     }
-    let (kind, value) = write_of(mutation);
+    let (kind, value) = kind_and_value(mutation);
     let new_value = (kind == WriteKind::Put).then_some(&value);
     let mut entries = own_lock.history_entries(key)?;
     entries.extend(history::decode(key, &mutation.history, new_value)?);
@@ -169,7 +169,7 @@ fn action_on_own_lock(
         return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own_lock }));
     }
     let history = history::encode(entries, new_value);
-    if oldest(mutation).kind() == MutationKind::Insert {
+    if oldest_write(mutation).kind() == MutationKind::Insert {
         let exists = match own_lock.kind {
             WriteKind::Put => true,
             WriteKind::Delete => false,
@@ -189,14 +189,14 @@ fn action_on_own_lock(
         kind: own_lock.kind,
         value: own_lock.value.clone(),
     });
-    spilled.earlier.extend(mutation.earlier.iter().map(earlier_of));
+    spilled.earlier.extend(mutation.earlier.iter().map(to_superseded_write));
     let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
     Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
 }
 
 /// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only
 /// that write is checked against the key's previous state.
-fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
+fn oldest_write(mutation: &Mutation) -> Cow<'_, Mutation> {
     let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
     Cow::Owned(Mutation {
         kind: first.kind,
@@ -206,7 +206,7 @@ fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
     })
 }
 
-fn write_of(mutation: &Mutation) -> (WriteKind, Bytes) {
+fn kind_and_value(mutation: &Mutation) -> (WriteKind, Bytes) {
     match mutation.kind() {
         MutationKind::Put | MutationKind::Insert => (WriteKind::Put, mutation.value.clone()),
         MutationKind::Delete => (WriteKind::Delete, Bytes::new()),
@@ -214,7 +214,7 @@ fn write_of(mutation: &Mutation) -> (WriteKind, Bytes) {
     }
 }
 
-fn earlier_of(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
+fn to_superseded_write(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
     let kind = match earlier.kind() {
         MutationKind::Put | MutationKind::Insert => WriteKind::Put,
         MutationKind::Delete => WriteKind::Delete,

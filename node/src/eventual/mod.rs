@@ -43,10 +43,10 @@ pub struct EventualWriter {
     clock: Arc<dyn Clock>,
     queue: Mutex<Queue>,
     /// Counts accepted writes. A change wakes the background task (`carry`) that flushes the queue to the regions.
-    accepted: watch::Sender<u64>,
+    accepted_writes: watch::Sender<u64>,
 }
 
-fn broken(e: EngineError) -> SpaceError {
+fn corruption_error(e: EngineError) -> SpaceError {
     SpaceError::Kv(Error::Corrupt(e.to_string()))
 }
 
@@ -71,7 +71,14 @@ impl EventualWriter {
             queue.found_stamp(stamp).map_err(EngineError::Corrupt)?;
         }
         drop(cursor);
-        Ok(EventualWriter { engine, store, spaces, clock, queue: Mutex::new(queue), accepted: watch::Sender::new(0) })
+        Ok(EventualWriter {
+            engine,
+            store,
+            spaces,
+            clock,
+            queue: Mutex::new(queue),
+            accepted_writes: watch::Sender::new(0),
+        })
     }
 
     /// Adds `changes` to this node's write queue, and syncs them to the local disk. They are replicated later.
@@ -87,10 +94,10 @@ impl EventualWriter {
         let put = |(key, value): (Bytes, Bytes)| WriteOp::Put(Cf::Meta, key, value);
         let replaced = queue.replaced().into_iter().map(|key| WriteOp::Delete(Cf::Meta, key));
         let ops = replaced.chain(stamped.iter().map(|a| put(a.record.clone()))).collect();
-        self.engine.write(WriteBatch { ops }).and_then(|()| self.engine.sync()).map_err(broken)?;
+        self.engine.write(WriteBatch { ops }).and_then(|()| self.engine.sync()).map_err(corruption_error)?;
         queue.accept(stamped);
         drop(queue);
-        self.accepted.send_modify(|n| *n += 1);
+        self.accepted_writes.send_modify(|n| *n += 1);
         Ok(())
     }
 
@@ -122,7 +129,7 @@ impl EventualWriter {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
         let Some(replica) = replica else { return Ok(None) };
         let snapshot = self.engine.snapshot();
-        match holds(&*snapshot, replica.view.region.id, key).map_err(broken)? {
+        match can_read_locally(&*snapshot, replica.view.region.id, key).map_err(corruption_error)? {
             true => Reader::new(&*snapshot)
                 .get(key, Timestamp::MAX)
                 .map(Some)
@@ -147,7 +154,7 @@ impl EventualWriter {
 
     /// Flushes this node's queue of eventually consistent writes to the replicated regions. Runs until the node stops.
     pub async fn carry(self: Arc<Self>) {
-        let (mut accepted, mut failing) = (self.accepted.subscribe(), false);
+        let (mut accepted, mut failing) = (self.accepted_writes.subscribe(), false);
         loop {
             accepted.borrow_and_update();
             let Some(carried) = self.queue.lock().some() else {
@@ -158,7 +165,7 @@ impl EventualWriter {
             match self.spaces.merge(carried.keyspace, &carried.writes).await {
                 Ok(()) => {
                     failing = false;
-                    if let Err(error) = self.forget(carried) {
+                    if let Err(error) = self.remove_flushed(carried) {
                         tracing::error!(%error, "carried writes stay in the queue of eventual writes");
                         self.clock.sleep(AGAIN_AFTER).await;
                     }
@@ -173,7 +180,7 @@ impl EventualWriter {
         }
     }
 
-    fn forget(&self, carried: queue::FlushBatch) -> Result<(), EngineError> {
+    fn remove_flushed(&self, carried: queue::FlushBatch) -> Result<(), EngineError> {
         let (deleted_keys, stamp) = self.queue.lock().arrived(carried);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(deleted_keys.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
@@ -195,7 +202,7 @@ fn decode(record: Bytes) -> Result<StampedWrite, SpaceError> {
 
 /// Returns whether `key` can be read from this store's replica of `region`: the replica exists in the engine snapshot,
 /// covers the key, and is not in the middle of installing a Raft snapshot.
-fn holds(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8]) -> Result<bool, EngineError> {
+fn can_read_locally(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8]) -> Result<bool, EngineError> {
     let half_taken = snapshot.get(Cf::Meta, &raftstore::keys::snapshot_key(region))?.is_some();
     let Some(record) = snapshot.get(Cf::Meta, &raftstore::keys::region_key(region))? else { return Ok(false) };
     let region = raftstore::keys::decode_region(&record).map_err(|e| EngineError::Corrupt(e.to_string()))?;

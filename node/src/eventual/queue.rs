@@ -84,8 +84,8 @@ pub struct Queue {
     /// have to be deleted.
     replaced: Vec<u64>,
     bytes: usize,
-    next: u64,
-    last: Stamp,
+    next_serial: u64,
+    last_stamp: Stamp,
 }
 
 /// A batch of queued writes that is being written to the replicated regions.
@@ -102,7 +102,7 @@ pub struct FlushBatch {
 #[derive(Debug, PartialEq, Eq)]
 pub struct QueueFull;
 
-fn weight(place: &NamespacedKey, write: &StampedWrite) -> usize {
+fn entry_size(place: &NamespacedKey, write: &StampedWrite) -> usize {
     ENTRY_BYTES + place.1.len() + write.value.as_ref().map_or(0, Bytes::len)
 }
 
@@ -112,8 +112,8 @@ impl Queue {
         let number = key.get(2..).and_then(|n| n.try_into().ok()).map(u64::from_be_bytes);
         let decoded = number.zip(decode(record));
         let (number, (place, write)) = decoded.ok_or("a queued write of an eventual namespace does not decode")?;
-        self.next = self.next.max(number + 1);
-        self.last = self.last.max(write.stamp);
+        self.next_serial = self.next_serial.max(number + 1);
+        self.last_stamp = self.last_stamp.max(write.stamp);
         self.put(place, QueuedWrite { number, write });
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Queue {
     /// Loads the last issued write timestamp at startup, so that timestamps keep growing across restarts.
     pub fn found_stamp(&mut self, record: Bytes) -> Result<(), String> {
         let stamp = StampedWrite::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
-        self.last = self.last.max(stamp);
+        self.last_stamp = self.last_stamp.max(stamp);
         Ok(())
     }
 
@@ -131,9 +131,9 @@ impl Queue {
             self.replaced.push(waiting.number);
             return;
         }
-        self.bytes += weight(&place, &waiting.write);
+        self.bytes += entry_size(&place, &waiting.write);
         if let Some(old) = self.waiting.insert(place.clone(), waiting) {
-            self.bytes -= weight(&place, &old.write);
+            self.bytes -= entry_size(&place, &old.write);
             self.replaced.push(old.number);
         }
     }
@@ -151,14 +151,14 @@ impl Queue {
             return Err(QueueFull);
         }
         let stamped = changes.iter().map(|(key, value)| {
-            self.last = self.last.next(wall_ms, store);
-            let (number, write) = (self.next, StampedWrite { stamp: self.last, value: value.clone() });
-            self.next += 1;
+            self.last_stamp = self.last_stamp.next(wall_ms, store);
+            let (number, write) = (self.next_serial, StampedWrite { stamp: self.last_stamp, value: value.clone() });
+            self.next_serial += 1;
             let place = (keyspace, key.clone());
             AcceptedWrite {
                 record: (record_key(number), encode(&place, &write)),
-                place,
-                waiting: QueuedWrite { number, write },
+                key: place,
+                queued: QueuedWrite { number, write },
             }
         });
         Ok(stamped.collect())
@@ -172,7 +172,7 @@ impl Queue {
 
     /// Adds writes to the in-memory queue, where this node's reads see them. They must already be persisted.
     pub fn accept(&mut self, accepted: Vec<AcceptedWrite>) {
-        accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
+        accepted.into_iter().for_each(|a| self.put(a.key, a.queued));
     }
 
     /// Returns the write of this key that is still waiting in the queue, if there is one.
@@ -192,7 +192,7 @@ impl Queue {
         let mut bytes = 0;
         let of_one = self.waiting.iter().take_while(|(place, _)| place.0 == keyspace).take(CARRIED_KEYS);
         for (place, waiting) in of_one {
-            bytes += weight(place, &waiting.write);
+            bytes += entry_size(place, &waiting.write);
             if bytes > CARRIED_BYTES && !carried.writes.is_empty() {
                 break;
             }
@@ -212,11 +212,11 @@ impl Queue {
             // Retain a newer write that has replaced this one meanwhile.
             if self.waiting.get(&place).is_some_and(|w| w.write.stamp == write.stamp) {
                 self.waiting.remove(&place);
-                self.bytes -= weight(&place, &write);
+                self.bytes -= entry_size(&place, &write);
             }
         }
         let deleted_keys = carried.numbers.into_iter().map(record_key).chain(self.replaced());
-        (deleted_keys.collect(), StampedWrite { stamp: self.last, value: None }.encode())
+        (deleted_keys.collect(), StampedWrite { stamp: self.last_stamp, value: None }.encode())
     }
 }
 
@@ -225,8 +225,8 @@ impl Queue {
 pub struct AcceptedWrite {
     /// The key and value of the on-disk queue record that the caller must write.
     pub record: (Bytes, Bytes),
-    place: NamespacedKey,
-    waiting: QueuedWrite,
+    key: NamespacedKey,
+    queued: QueuedWrite,
 }
 
 #[cfg(test)]
@@ -281,12 +281,15 @@ mod tests {
         // Load the records in reverse: their order must not matter.
         records.iter().rev().for_each(|(key, record)| again.found(key, record.clone()).unwrap());
         assert_eq!((value(&again, "a"), value(&again, "b")), (Some(b("2")), Some(b(""))));
-        assert_eq!((again.next, again.last, again.bytes), (queue.next, queue.last, queue.bytes));
+        assert_eq!(
+            (again.next_serial, again.last_stamp, again.bytes),
+            (queue.next_serial, queue.last_stamp, queue.bytes)
+        );
         let carried = again.some().unwrap();
         let (_, stamp) = again.arrived(carried);
         let mut third = Queue::default();
         third.found_stamp(stamp).unwrap();
-        assert_eq!(third.last, queue.last);
+        assert_eq!(third.last_stamp, queue.last_stamp);
         assert!(third.found(b"Nq", Bytes::new()).is_err() && third.found_stamp(b("junk")).is_err());
     }
 

@@ -64,7 +64,7 @@ pub struct FoundingState {
     founders: Vec<String>,
     /// The cluster id and settings to use if this node is the one that bootstraps the cluster.
     proposal: Proposal,
-    held: Option<FoundingRecord>,
+    stored_record: Option<FoundingRecord>,
     started: bool,
     /// A remembered configuration error: another initial member has probed this node with a conflicting `--join` list
     /// or UUID. It is kept because that node may have exited since.
@@ -84,12 +84,12 @@ impl FoundingState {
         let mut founders = join.to_vec();
         founders.sort();
         founders.dedup();
-        FoundingState { me, founders, proposal, held: record, started, conflict: None }
+        FoundingState { me, founders, proposal, stored_record: record, started, conflict: None }
     }
 
     /// Returns the addresses of the other nodes to probe.
     pub fn targets(&self) -> Vec<String> {
-        let all: Vec<_> = match &self.held {
+        let all: Vec<_> = match &self.stored_record {
             Some(record) if !self.started => record.founders.iter().map(|f| f.address.clone()).collect(),
             _ => self.founders.clone(),
         };
@@ -115,7 +115,7 @@ impl FoundingState {
                  directory and spell its address as in --join",
                 request.address, self.me.address
             )
-        } else if self.held.is_none() && request.founders != self.founders {
+        } else if self.stored_record.is_none() && request.founders != self.founders {
             format!(
                 "the --join lists differ: {} has [{}], {} has [{}]; start all founders with the same list",
                 self.me.address,
@@ -134,7 +134,7 @@ impl FoundingState {
         ProbeResponse {
             uuid: self.me.uuid.clone(),
             founders: self.founders.clone(),
-            record: self.held.clone(),
+            record: self.stored_record.clone(),
             refusal,
             started: self.started,
             max_version: self.proposal.max_version,
@@ -147,7 +147,7 @@ impl FoundingState {
     /// has it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
-        if let Some(held_record) = &self.held {
+        if let Some(held_record) = &self.stored_record {
             return match held_record.cluster_id == record.cluster_id {
                 true => Ok(false),
                 false => Err(format!(
@@ -168,13 +168,13 @@ impl FoundingState {
 
     /// Notes that this node has durably stored `record`, which holds the new cluster's id and first members.
     pub fn synced(&mut self, record: FoundingRecord) {
-        assert!(self.held.as_ref().is_none_or(|h| *h == record), "a founder holds one record for good");
-        self.held = Some(record);
+        assert!(self.stored_record.as_ref().is_none_or(|h| *h == record), "a founder holds one record for good");
+        self.stored_record = Some(record);
     }
 
     /// Records that the store has started.
     pub fn started(&mut self) {
-        assert!(self.held.is_some());
+        assert!(self.stored_record.is_some());
         self.started = true;
     }
 
@@ -184,7 +184,7 @@ impl FoundingState {
             match answer {
                 // A refused probe is fatal only while this node does not know its cluster yet (it has no founding
                 // record).
-                Ok(a) if !a.refusal.is_empty() && self.held.is_none() => {
+                Ok(a) if !a.refusal.is_empty() && self.stored_record.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
                 }
                 Ok(a) if a.uuid == self.me.uuid => {
@@ -196,16 +196,16 @@ impl FoundingState {
                 _ => {}
             }
         }
-        match &self.held {
-            Some(record) => self.holding(record, answers),
-            None => self.looking(answers),
+        match &self.stored_record {
+            Some(record) => self.step_with_record(record, answers),
+            None => self.step_without_record(answers),
         }
     }
 
     /// Returns an error message if the probe answers show that a node in the `--join` list belongs to another cluster.
     /// Used after this node has started.
     pub fn stray(&self, answers: &ProbeResults) -> Option<String> {
-        let cluster_id = self.held.as_ref()?.cluster_id;
+        let cluster_id = self.stored_record.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
             let record = answer.as_ref().ok()?.record.as_ref().filter(|r| r.cluster_id != cluster_id)?;
             Some(format!(
@@ -217,7 +217,7 @@ impl FoundingState {
         answers.iter().find_map(foreign)
     }
 
-    fn looking(&self, answers: &ProbeResults) -> Step {
+    fn step_without_record(&self, answers: &ProbeResults) -> Step {
         if let Some(reason) = &self.conflict {
             return Step::Fail(reason.clone());
         }
@@ -240,10 +240,10 @@ impl FoundingState {
             return Step::Wait(format!(
                 "{} is not in --join and waits for a founder of the cluster to answer with its record ({})",
                 self.me.address,
-                missing(answers).unwrap_or("none holds one".into())
+                describe_unreachable(answers).unwrap_or("none holds one".into())
             ));
         }
-        if let Some(reason) = missing(answers) {
+        if let Some(reason) = describe_unreachable(answers) {
             return Step::Wait(format!("founding needs every founder: {reason}"));
         }
         if self.founders.first() != Some(&self.me.address) {
@@ -251,11 +251,11 @@ impl FoundingState {
         }
         let others = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.max_version));
         let proposal = Proposal { max_version: others.fold(self.proposal.max_version, u32::min), ..self.proposal };
-        Step::Sync(record::compose(proposal, &self.all_empty(answers)))
+        Step::Sync(record::compose(proposal, &self.initial_members(answers)))
     }
 
     /// Returns the new cluster's initial members, in order of address, each with the UUID that it has just reported.
-    fn all_empty(&self, answers: &ProbeResults) -> Vec<Founder> {
+    fn initial_members(&self, answers: &ProbeResults) -> Vec<Founder> {
         let uuid_at = |address: &String| match answers.iter().find(|(a, _)| a == address) {
             Some((_, Ok(answer))) => answer.uuid.clone(),
             _ => self.me.uuid.clone(),
@@ -263,7 +263,7 @@ impl FoundingState {
         self.founders.iter().map(|a| Founder { address: a.clone(), uuid: uuid_at(a) }).collect()
     }
 
-    fn holding(&self, record: &FoundingRecord, answers: &ProbeResults) -> Step {
+    fn step_with_record(&self, record: &FoundingRecord, answers: &ProbeResults) -> Step {
         let Some(store) = record::store_of(record, &self.me.uuid) else {
             // The record does not list this node as an initial member. So the node was joining the cluster earlier, and
             // stopped before PD gave it a store id.
@@ -308,7 +308,7 @@ impl FoundingState {
 }
 
 /// Describes the nodes that did not answer, with the reasons.
-fn missing(answers: &ProbeResults) -> Option<String> {
+fn describe_unreachable(answers: &ProbeResults) -> Option<String> {
     let silent: Vec<_> =
         answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|reason| format!("{at} ({reason})"))).collect();
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))

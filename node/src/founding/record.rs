@@ -36,7 +36,7 @@ pub struct Proposal {
 
 #[cfg(test)]
 impl Proposal {
-    pub(crate) fn of(cluster_id: u64, user_regions: u32) -> Proposal {
+    pub(crate) fn new(cluster_id: u64, user_regions: u32) -> Proposal {
         Proposal { cluster_id, user_regions, max_version: 1 }
     }
 }
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn regions_cover_all_keys_and_are_cut_at_tables() {
-        let record = compose(Proposal::of(7, 3), &founders(3));
+        let record = compose(Proposal::new(7, 3), &founders(3));
         let regions = regions(&record).expect("valid");
         assert_eq!(regions.len(), 4);
         assert_eq!(regions[0].range, keyspace::keyspace_range(0));
@@ -137,15 +137,17 @@ mod tests {
 
     #[test]
     fn many_founders_share_the_replicas_and_one_founds_alone() {
-        let five = regions(&compose(Proposal::of(7, 4), &founders(5))).expect("valid");
+        let five = regions(&compose(Proposal::new(7, 4), &founders(5))).expect("valid");
         assert!(five.iter().all(|r| r.peers.len() == REPLICAS));
         assert_eq!(five[4].peers.iter().map(|p| p.store.0).collect::<Vec<_>>(), [5, 1, 2]);
-        assert!(regions(&compose(Proposal::of(7, 1), &founders(1))).expect("valid").iter().all(|r| r.peers.len() == 1));
+        assert!(
+            regions(&compose(Proposal::new(7, 1), &founders(1))).expect("valid").iter().all(|r| r.peers.len() == 1)
+        );
     }
 
     #[test]
     fn bad_records_are_refused() {
-        let good = compose(Proposal::of(7, 1), &founders(3));
+        let good = compose(Proposal::new(7, 1), &founders(3));
         assert!(regions(&FoundingRecord { format: 9, ..good.clone() }).is_err());
         assert!(regions(&FoundingRecord { founders: good.founders[..2].to_vec(), ..good.clone() }).is_err());
         assert!(regions(&FoundingRecord { regions: vec![], ..good }).is_err());

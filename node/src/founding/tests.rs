@@ -32,7 +32,7 @@ impl World {
         self.made += 1;
         let me = Founder { address: address.into(), uuid: Bytes::copy_from_slice(&[self.made; 16]) };
         let list: Vec<String> = list.split(',').map(Into::into).collect();
-        let founding = FoundingState::new(me, &list, Proposal::of(0xC0 + u64::from(self.made), 1), None, false);
+        let founding = FoundingState::new(me, &list, Proposal::new(0xC0 + u64::from(self.made), 1), None, false);
         self.hosts.insert(address.into(), Host { founding, up: true });
     }
 
@@ -56,7 +56,7 @@ impl World {
             Step::Sync(record) => self.me(address).synced(record.clone()),
             Step::Start(_) => self.me(address).started(),
             Step::Hand(to, _) => {
-                let record = self.me(address).held.clone().expect("it hands over what it holds");
+                let record = self.me(address).stored_record.clone().expect("it hands over what it holds");
                 return to.iter().map(|at| self.hand(at, &record)).collect();
             }
             Step::Wait(_) | Step::Join(_) | Step::Fail(_) => {}
@@ -105,7 +105,7 @@ impl Runner for World {
             "relist" => {
                 let list: Vec<String> = args.take_key("join").ok_or("join=")?.split(',').map(Into::into).collect();
                 let old = self.hosts[&at].founding.clone();
-                *self.me(&at) = FoundingState::new(old.me, &list, Proposal::of(0, 1), old.held, old.started);
+                *self.me(&at) = FoundingState::new(old.me, &list, Proposal::new(0, 1), old.stored_record, old.started);
                 String::new()
             }
             "down" | "up" => {
@@ -131,7 +131,7 @@ impl Runner for World {
                 let founder = |(at, id): (&str, u8)| Founder { address: at.into(), uuid: vec![id; 16].into() };
                 let ids = uuids.map(str::parse).collect::<Result<Vec<u8>, _>>()?;
                 let founders: Vec<_> = ["a", "b", "c"].into_iter().zip(ids).map(founder).collect();
-                self.hand(&at, &record::compose(Proposal::of(cluster, 1), &founders))
+                self.hand(&at, &record::compose(Proposal::new(cluster, 1), &founders))
             }
             other => return Err(format!("unknown command {other}").into()),
         };
@@ -183,7 +183,7 @@ proptest! {
                     }
                     if let Step::Start(store) = step {
                         let me = world.me(names[n]);
-                        let cluster = me.held.as_ref().expect("held").cluster_id;
+                        let cluster = me.stored_record.as_ref().expect("held").cluster_id;
                         let directory = ran.entry((cluster, store)).or_insert(me.me.uuid.clone());
                         prop_assert_eq!(&*directory, &me.me.uuid, "another directory under an old store id");
                     }
@@ -202,7 +202,7 @@ proptest! {
                 }
             }
             let running = world.hosts.values().filter(|h| h.founding.started);
-            let clusters: BTreeSet<_> = running.map(|h| h.founding.held.as_ref().expect("held").cluster_id).collect();
+            let clusters: BTreeSet<_> = running.map(|h| h.founding.stored_record.as_ref().expect("held").cluster_id).collect();
             prop_assert!(clusters.len() <= 1, "directories of two clusters run: {:?}", clusters);
         }
     }

@@ -33,7 +33,7 @@ impl GcCoordinator {
             match pd.next_safe_point(now(&*self.clock)).await {
                 Ok(None) => {}
                 Ok(Some(safe_point)) => {
-                    if self.end_locks(safe_point).await {
+                    if self.resolve_locks(safe_point).await {
                         pd.locks_cleared(safe_point);
                     }
                 }
@@ -43,7 +43,7 @@ impl GcCoordinator {
     }
 
     /// Resolves all locks of transactions that began below `safe_point`. Returns `false` on a timeout.
-    async fn end_locks(&self, safe_point: Timestamp) -> bool {
+    async fn resolve_locks(&self, safe_point: Timestamp) -> bool {
         let ending = std::pin::pin!(self.client.finish_older(safe_point));
         matches!(select(ending, self.clock.sleep(PATIENCE)).await, Either::Left(_))
     }

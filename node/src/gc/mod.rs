@@ -56,10 +56,10 @@ struct SweepRecord {
 
 impl SweepRecord {
     fn may_hold_garbage(&self, replica: &ReplicaStatus) -> bool {
-        self.next_garbage.is_some() || self.applied != replica.applied || self.is_other(replica)
+        self.next_garbage.is_some() || self.applied != replica.applied || self.has_range_changed(replica)
     }
 
-    fn is_other(&self, replica: &ReplicaStatus) -> bool {
+    fn has_range_changed(&self, replica: &ReplicaStatus) -> bool {
         self.version != replica.view.region.epoch.version
     }
 }
@@ -81,8 +81,8 @@ pub struct OldVersions {
     client: kv::Client,
     clock: Arc<dyn Clock>,
     plant: PlantedSlot,
-    garbage: AtomicBool,
-    swept: Mutex<BTreeMap<RegionId, SweepRecord>>,
+    has_garbage: AtomicBool,
+    last_sweeps: Mutex<BTreeMap<RegionId, SweepRecord>>,
     counts: Arc<GcCounts>,
 }
 
@@ -97,7 +97,7 @@ impl OldVersions {
         plant: PlantedSlot,
     ) -> Self {
         let (garbage, swept, counts) = (AtomicBool::new(true), Mutex::default(), Arc::default());
-        OldVersions { store, engine, service, client, clock, plant, garbage, swept, counts }
+        OldVersions { store, engine, service, client, clock, plant, has_garbage: garbage, last_sweeps: swept, counts }
     }
 
     /// Returns the collector's counters.
@@ -110,7 +110,7 @@ impl OldVersions {
         wire::SafePointReport {
             oldest_snapshot: self.client.oldest_snapshot().map_or(0, |ts| ts.0),
             known: self.service.refuse_below().0,
-            garbage: self.garbage.load(Ordering::Relaxed),
+            garbage: self.has_garbage.load(Ordering::Relaxed),
         }
     }
 
@@ -130,33 +130,34 @@ impl OldVersions {
             if done == Some(progress) {
                 continue;
             }
-            let led_regions = self.led();
+            let led_regions = self.leader_replicas();
             let ids: BTreeSet<_> = led_regions.iter().map(|replica| replica.view.region.id).collect();
-            self.swept.lock().retain(|id, _| ids.contains(id));
+            self.last_sweeps.lock().retain(|id, _| ids.contains(id));
             let due = Vec::from_iter(led_regions.iter().filter(|replica| self.is_due(replica)));
             let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
             let garbage = {
-                let swept = self.swept.lock();
+                let swept = self.last_sweeps.lock();
                 let last_sweep = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
                 led_regions
                     .iter()
                     .any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
             };
-            self.garbage.store(garbage, Ordering::Relaxed);
+            self.has_garbage.store(garbage, Ordering::Relaxed);
             done = all.then_some(progress);
         }
     }
 
-    fn led(&self) -> Vec<ReplicaStatus> {
+    fn leader_replicas(&self) -> Vec<ReplicaStatus> {
         let leads = |r: &ReplicaStatus| r.view.role == Role::Leader && r.view.serves && r.view.region.id != PD_REGION;
         self.store.statuses().into_iter().filter(leads).collect()
     }
 
     fn is_due(&self, replica: &ReplicaStatus) -> bool {
-        let Some(swept) = self.swept.lock().get(&replica.view.region.id).copied() else { return true };
+        let Some(swept) = self.last_sweeps.lock().get(&replica.view.region.id).copied() else { return true };
         let safe_point = self.service.collect_below();
         let ripe = swept.next_garbage.is_some_and(|ts| ts <= safe_point);
-        swept.is_other(replica) || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
+        swept.has_range_changed(replica)
+            || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
     }
 
     /// Collects the garbage of these regions, tracked as one background job. If a region fails, its leader's store
@@ -177,13 +178,13 @@ impl OldVersions {
         let region = &replica.view.region;
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
-        let (next_garbage, proposals) = self.walk(region, &target, job, safe_point).await?;
+        let (next_garbage, proposals) = self.delete_garbage(region, &target, job, safe_point).await?;
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
         // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
         let is_own_write = now.0.checked_sub(replica.applied.0) == Some(proposals);
         let applied = if is_own_write { now } else { replica.applied };
-        self.swept
+        self.last_sweeps
             .lock()
             .insert(region.id, SweepRecord { version: region.epoch.version, applied, safe_point, next_garbage });
         Ok(())
@@ -191,7 +192,7 @@ impl OldVersions {
 
     /// Deletes a region's obsolete versions and rollback records. Returns the lowest safe point at which more will
     /// become obsolete, and the number of Raft proposals made.
-    async fn walk(
+    async fn delete_garbage(
         &self,
         region: &Region,
         target: &Target,
@@ -202,7 +203,7 @@ impl OldVersions {
         let mut next = None;
         let end = &region.range.end;
         let mut proposals = self
-            .pages(&region.range.start, target, job, |view, from| {
+            .sweep_pages(&region.range.start, target, job, |view, from| {
                 sweep.page(view, from, end, PAGE).map_err(|e| e.to_string())
             })
             .await?;
@@ -214,11 +215,11 @@ impl OldVersions {
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
-        proposals += self.pages(&region.range.start, target, job, page).await?;
+        proposals += self.sweep_pages(&region.range.start, target, job, page).await?;
         Ok((lowest(next, sweep.next_garbage()), proposals))
     }
 
-    async fn pages(
+    async fn sweep_pages(
         &self,
         start: &Bytes,
         target: &Target,
@@ -232,7 +233,7 @@ impl OldVersions {
             // wrong order, and proposes each deletion separately so that a test can observe that order.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
-                job.batch(self.propose(target, part)).await?;
+                job.batch(self.propose_deletes(target, part)).await?;
                 proposals += 1;
             }
             match resume {
@@ -242,7 +243,7 @@ impl OldVersions {
         }
     }
 
-    async fn propose(&self, target: &Target, goes: &[(Cf, Bytes)]) -> Result<(), String> {
+    async fn propose_deletes(&self, target: &Target, goes: &[(Cf, Bytes)]) -> Result<(), String> {
         let mut batch = Batch::default();
         goes.iter().for_each(|(cf, key)| batch.delete(*cf, key.clone()));
         self.store.propose(target, batch).await.map_err(|e| e.to_string())?;

@@ -49,7 +49,7 @@ pub trait LinkDriver: Send + Sync + 'static {
 }
 
 /// The cluster that a [`LinkMonitor`] watches.
-pub(crate) struct Peers {
+pub(crate) struct MonitoredCluster {
     pub cluster: ClusterId,
     pub own_address: String,
     pub book: Arc<AddressBook>,
@@ -91,7 +91,7 @@ impl LinkMonitor {
     }
 
     /// Pings the peers and updates the routes, until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, peers: Peers, spawn: Arc<dyn Spawn>) {
+    pub(crate) async fn run(self: Arc<Self>, peers: MonitoredCluster, spawn: Arc<dyn Spawn>) {
         let cluster_id = self.cluster.get_or_init(|| peers.cluster).0;
         let (mut relays, mut lacked_pd) = (BTreeMap::new(), false);
         loop {

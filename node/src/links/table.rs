@@ -138,20 +138,20 @@ impl LinkTable {
     }
 
     /// Returns the latency to `target` through `relay`; `None` if one of the two links is down.
-    fn detour(&self, now: Instant, relay: StoreId, target: StoreId) -> Option<Duration> {
+    fn relay_latency(&self, now: Instant, relay: StoreId, target: StoreId) -> Option<Duration> {
         let link = self.links.get(&relay).filter(|_| relay != target)?;
         Some(link.latency(now)? + *link.peer_latencies.get(&target)?)
     }
 
     fn best_detour(&self, now: Instant, target: StoreId) -> Option<(Duration, StoreId)> {
-        self.links.keys().filter_map(|relay| Some((self.detour(now, *relay, target)?, *relay))).min()
+        self.links.keys().filter_map(|relay| Some((self.relay_latency(now, *relay, target)?, *relay))).min()
     }
 
     /// Returns the relay that `target` should have, and for how long that must hold before the route changes.
     fn preferred_relay(&self, now: Instant, target: StoreId, link: &Link) -> (Option<StoreId>, Duration) {
         let Some((best, relay)) = self.best_detour(now, target) else { return (None, SWITCH_AFTER) };
         let is_fine = |latency: Option<Duration>| latency.is_some_and(|latency| latency <= 2 * best + MARGIN);
-        let relay_is_fine = is_fine(link.relay.and_then(|current| self.detour(now, current, target)));
+        let relay_is_fine = is_fine(link.relay.and_then(|current| self.relay_latency(now, current, target)));
         match (is_fine(link.latency(now)), relay_is_fine) {
             (true, true) => (None, RETURN_AFTER),
             (true, false) => (None, SWITCH_AFTER),

@@ -86,17 +86,17 @@ struct Inner {
     /// This process's boot id: a counter that grows with every start of the node.
     boot_id: AtomicU64,
     /// Whether all stores have confirmed that they reject any request that this node sent before its last restart.
-    outlived: AtomicBool,
-    target: Mutex<Target>,
-    timestamps: Mutex<Queue>,
+    restart_fenced: AtomicBool,
+    leader_search: Mutex<LeaderSearch>,
+    timestamps: Mutex<TimestampQueue>,
     /// Notified when this node learns that PD has moved, which is when region 1 gets a new leader. It wakes the calls
     /// that wait for PD.
-    moved: Notify,
+    leader_changed: Notify,
 }
 
 /// The state of the search for PD.
 #[derive(Default)]
-struct Target {
+struct LeaderSearch {
     /// The stores that may run PD: those with a peer of region 1.
     candidates: Vec<StoreId>,
     /// The membership version of region 1 from which `candidates` were taken.
@@ -104,9 +104,9 @@ struct Target {
     /// The store that answered last, or that a leader hint has named.
     leader: Option<StoreId>,
     /// The leader of region 1 according to this node's replica, and when the replica learned of it.
-    elected: Option<(StoreId, Instant)>,
+    elected_leader: Option<(StoreId, Instant)>,
     /// The round-robin position in `candidates`.
-    turn: usize,
+    next_candidate: usize,
     /// When PD last answered.
     last_answer: Option<Instant>,
 }
@@ -122,11 +122,11 @@ enum PdEndpoint {
 /// The callers that wait for a timestamp. At most one request is in flight; the next one serves all callers that have
 /// queued.
 #[derive(Default)]
-struct Queue {
+struct TimestampQueue {
     waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
     in_flight: bool,
     /// The prefetched timestamps that remain from PD's last response, and the time of that request.
-    spare: (std::ops::Range<u64>, Instant),
+    prefetched: (std::ops::Range<u64>, Instant),
 }
 
 impl PdClient {
@@ -137,10 +137,10 @@ impl PdClient {
             drivers,
             local: RwLock::new(None),
             boot_id: AtomicU64::new(0),
-            outlived: AtomicBool::new(false),
-            target: Mutex::default(),
+            restart_fenced: AtomicBool::new(false),
+            leader_search: Mutex::default(),
             timestamps: Mutex::default(),
-            moved: Notify::new(),
+            leader_changed: Notify::new(),
         };
         let client = PdClient { inner: Arc::new(inner) };
         client.set_pd_region(pd_region);
@@ -159,8 +159,9 @@ impl PdClient {
             while leadership.changed().await.is_ok() {
                 let Some(inner) = inner.upgrade() else { return };
                 let leader = leadership.borrow_and_update().leader;
-                inner.target.lock().elected = leader.map(|leader| (leader.store, inner.drivers.clock.now()));
-                inner.moved.notify_waiters();
+                inner.leader_search.lock().elected_leader =
+                    leader.map(|leader| (leader.store, inner.drivers.clock.now()));
+                inner.leader_changed.notify_waiters();
             }
         }));
     }
@@ -168,13 +169,13 @@ impl PdClient {
     /// Records that all stores reject any request that this node sent before its last restart. The client passes this
     /// on to PD, which can then end the node's catalog leases from before the restart early.
     pub fn has_outlived(&self) {
-        self.inner.outlived.store(true, Ordering::Relaxed);
+        self.inner.restart_fenced.store(true, Ordering::Relaxed);
     }
 
     /// Updates the known peers of region 1. Returns whether they or their roles have changed.
     pub fn set_pd_region(&self, region: &Region) -> bool {
         let peers: Vec<_> = region.peers.iter().map(|p| p.store).collect();
-        let mut target = self.inner.target.lock();
+        let mut target = self.inner.leader_search.lock();
         let old = std::mem::replace(&mut target.candidates, peers);
         std::mem::replace(&mut target.conf_ver, region.epoch.conf_ver) != region.epoch.conf_ver
             || old != target.candidates
@@ -182,12 +183,12 @@ impl PdClient {
 
     /// Returns the stores on which this client looks for PD.
     pub fn candidates(&self) -> Vec<StoreId> {
-        self.inner.target.lock().candidates.clone()
+        self.inner.leader_search.lock().candidates.clone()
     }
 
     /// Also looks for PD on these stores, until PD names the peers of region 1 again.
     pub(crate) fn add_candidates(&self, stores: impl Iterator<Item = StoreId>) {
-        let candidates = &mut self.inner.target.lock().candidates;
+        let candidates = &mut self.inner.leader_search.lock().candidates;
         for store in stores {
             if !candidates.contains(&store) {
                 candidates.push(store);
@@ -198,42 +199,42 @@ impl PdClient {
     /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else
     /// the next peer of region 1.
     fn pick(&self) -> Option<StoreId> {
-        let mut target = self.inner.target.lock();
+        let mut target = self.inner.leader_search.lock();
         if target.leader.is_some() {
             return target.leader;
         }
         // A new leader refuses requests until it has loaded PD's state. Keep asking it, because the next peer may be
         // the hung process that it has replaced.
-        if let Some((store, at)) = target.elected
+        if let Some((store, at)) = target.elected_leader
             && self.inner.drivers.clock.now().since(at) < ATTEMPT
         {
             return Some(store);
         }
-        target.turn = target.turn.wrapping_add(1);
+        target.next_candidate = target.next_candidate.wrapping_add(1);
         let count = target.candidates.len().max(1);
-        target.candidates.get(target.turn % count).copied()
+        target.candidates.get(target.next_candidate % count).copied()
     }
 
     /// Records that `asked_store` is not PD, and that `hint` may be.
     fn record_redirect(&self, asked_store: StoreId, hint: Option<StoreId>) {
         // Ignore a hint that points back to `asked_store`, which has just said that it is not PD. Try the other stores
         // instead.
-        self.inner.target.lock().leader = hint.filter(|h| *h != asked_store);
+        self.inner.leader_search.lock().leader = hint.filter(|h| *h != asked_store);
     }
 
-    fn answered(&self, store: StoreId) {
-        let mut target = self.inner.target.lock();
+    fn record_response(&self, store: StoreId) {
+        let mut target = self.inner.leader_search.lock();
         (target.leader, target.last_answer) = (Some(store), Some(self.inner.drivers.clock.now()));
     }
 
     /// Returns whether PD has answered a request or heartbeat of this node within the last `period`.
     pub fn has_answered_within(&self, period: Duration) -> bool {
-        let last_answer = self.inner.target.lock().last_answer;
+        let last_answer = self.inner.leader_search.lock().last_answer;
         last_answer.is_some_and(|time| self.inner.drivers.clock.now().since(time) < period)
     }
 
     /// Sends a request to the store that is believed to be PD, without retrying.
-    async fn attempt(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
+    async fn call_once(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
         let (store, response) = match self.endpoint()? {
             PdEndpoint::Here(store, role) => {
                 (store, self.with_timeout(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
@@ -243,7 +244,7 @@ impl PdClient {
             }
         };
         match &response.error {
-            None => self.answered(store),
+            None => self.record_response(store),
             Some(error) => {
                 self.record_redirect(store, error.leader_hint().map(|p| p.store));
                 return Err(format!("{store}: {error}"));
@@ -283,7 +284,7 @@ impl PdClient {
     ) -> Result<T, String> {
         let (failed, elsewhere) = match select(
             std::pin::pin!(self.with_timeout(limit, call)),
-            std::pin::pin!(self.moved_from(store)),
+            std::pin::pin!(self.wait_for_leader_change(store)),
         )
         .await
         {
@@ -298,12 +299,12 @@ impl PdClient {
 
     /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked_store`
     /// leads.
-    async fn moved_from(&self, asked_store: StoreId) -> StoreId {
+    async fn wait_for_leader_change(&self, asked_store: StoreId) -> StoreId {
         let Some(role) = self.inner.local.read().as_ref().map(|(_, role)| role.clone()) else {
             return std::future::pending().await;
         };
         loop {
-            self.inner.moved.notified().await;
+            self.inner.leader_changed.notified().await;
             let leader = role.leadership().borrow().leader;
             if let Some(new) = leader.map(|l| l.store).filter(|l| *l != asked_store) {
                 return new;
@@ -337,7 +338,7 @@ impl PdClient {
                 ..RequestHeader::default()
             };
             let request = PdRequest { header: Some(header), body: Some(body.clone()) };
-            let reason = match self.attempt(request, limit).await {
+            let reason = match self.call_once(request, limit).await {
                 Ok(PdResponse { refusal, .. }) if !refusal.is_empty() => return Err(PdError::Refused(refusal)),
                 Ok(PdResponse { body: Some(out), .. }) => return Ok(out),
                 Ok(_) => "PD's answer has no body this version knows".into(),
@@ -371,7 +372,7 @@ impl PdClient {
             self.record_redirect(store, response.leader.map(|p| StoreId(p.store_id)));
             return Err(response.refusal);
         }
-        self.answered(store);
+        self.record_response(store);
         Ok(response)
     }
 
@@ -379,7 +380,7 @@ impl PdClient {
     pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, PdError> {
         match self.call(Body::ClusterStatus(ClusterStatusRequest {}), self.deadline()).await? {
             Out::ClusterStatus(status) => Ok(status),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -387,7 +388,7 @@ impl PdClient {
     pub async fn finalize_upgrade(&self) -> Result<wire::ClusterVersion, PdError> {
         match self.call(Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {}), self.deadline()).await? {
             Out::FinalizeUpgrade(version) => Ok(version),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -396,7 +397,7 @@ impl PdClient {
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
         match self.call(Body::Plan(request), self.deadline()).await? {
             Out::Plan(planned) => Ok(planned),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -404,7 +405,7 @@ impl PdClient {
     pub async fn operators(&self, request: OperatorsRequest) -> Result<OperatorsResponse, PdError> {
         match self.call(Body::Operators(request), self.deadline()).await? {
             Out::Operators(found) => Ok(found),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -412,7 +413,7 @@ impl PdClient {
     pub async fn cancel_operator(&self, id: u64) -> Result<CancelOperatorResponse, PdError> {
         match self.call(Body::CancelOperator(CancelOperatorRequest { id }), self.deadline()).await? {
             Out::CancelOperator(ended) => Ok(ended),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -420,7 +421,7 @@ impl PdClient {
     pub async fn change_store(&self, request: StoreChangeRequest) -> Result<StoreChangeResponse, PdError> {
         match self.call(Body::StoreChange(request), self.deadline()).await? {
             Out::StoreChange(changed) => Ok(changed),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -428,7 +429,7 @@ impl PdClient {
     pub async fn schedulers(&self, request: SchedulersRequest) -> Result<SchedulersResponse, PdError> {
         match self.call(Body::Schedulers(request), self.deadline()).await? {
             Out::Schedulers(list) => Ok(list),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -436,7 +437,7 @@ impl PdClient {
     pub async fn find_region(&self, request: FindRegionRequest) -> Result<FindRegionResponse, PdError> {
         match self.call(Body::FindRegion(request), self.deadline()).await? {
             Out::FindRegion(found) => Ok(found),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -445,7 +446,7 @@ impl PdClient {
         let request = RegisterStoreRequest { store: Some(store), predecessors };
         match self.call(Body::RegisterStore(request), self.deadline()).await? {
             Out::RegisterStore(registered) => Ok(registered),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -468,10 +469,10 @@ impl PdClient {
                     // The waiting callers get the newest timestamps of the batch. The older ones are kept as prefetched
                     // timestamps for `spare_timestamp`.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
-                    self.inner.timestamps.lock().spare = (first..first + spare, requested_at);
+                    self.inner.timestamps.lock().prefetched = (first..first + spare, requested_at);
                     Ok(first + spare - 1)
                 }
-                Ok(_) => Err(odd_answer()),
+                Ok(_) => Err(unexpected_response()),
                 Err(error) => Err(error),
             };
             for (waiter, position) in waiting.into_iter().zip(1..) {
@@ -482,7 +483,7 @@ impl PdClient {
     }
 }
 
-fn odd_answer() -> PdError {
+fn unexpected_response() -> PdError {
     PdError::Unavailable("PD answered another question".into())
 }
 
@@ -517,7 +518,7 @@ impl kv::Pd for PdClient {
         if let Some(spare_ts) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
             return Some(spare_ts);
         }
-        let (spare, requested_at) = &mut self.inner.timestamps.lock().spare;
+        let (spare, requested_at) = &mut self.inner.timestamps.lock().prefetched;
         spare.next().filter(|_| self.inner.drivers.clock.now().since(*requested_at) < SPARE_LIFETIME).map(Timestamp)
     }
 
@@ -528,7 +529,7 @@ impl kv::Pd for PdClient {
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError> {
         match self.call(Body::AllocIds(AllocIdsRequest { count }), self.deadline()).await? {
             Out::AllocIds(ids) => Ok(ids.first),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -538,7 +539,7 @@ impl kv::Pd for PdClient {
         let deadline = self.inner.drivers.clock.now() + REPORT_DEADLINE;
         match self.call(Body::ReportWaits(report), deadline).await? {
             Out::ReportWaits(found) => Ok(found.deadlocks.into_iter().map(Into::into).collect()),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -548,7 +549,7 @@ impl kv::Pd for PdClient {
             Out::GetRegion(found) => {
                 found.region.ok_or(PdError::Unavailable("no leader has reported the region of this key yet".into()))
             }
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -556,14 +557,14 @@ impl kv::Pd for PdClient {
         let request = ScanRegionsRequest { range: Some(range.into()), limit };
         match self.call(Body::ScanRegions(request), self.deadline()).await? {
             Out::ScanRegions(found) => Ok(found.regions),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
         match self.call(Body::GetStores(GetStoresRequest {}), self.deadline()).await? {
             Out::GetStores(found) => Ok(found.stores),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -595,12 +596,12 @@ impl kv::Pd for PdClient {
             wait_ms,
             store_id: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
             boot_id: self.inner.boot_id.load(Ordering::Relaxed),
-            outlived: self.inner.outlived.load(Ordering::Relaxed),
+            outlived: self.inner.restart_fenced.load(Ordering::Relaxed),
             max_version: proto::version::LATEST,
         };
         match self.call(Body::CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms)).await? {
             Out::CatalogLease(lease) => Ok(lease),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -608,7 +609,7 @@ impl kv::Pd for PdClient {
         let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
         match self.call(Body::SafePoint(SafePointRequest { store_id }), self.deadline()).await? {
             Out::SafePoint(grant) => Ok(grant),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -618,7 +619,7 @@ impl kv::Pd for PdClient {
     ) -> Result<wire::ServiceSafePointsResponse, PdError> {
         match self.call(Body::ServiceSafePoints(request), self.deadline()).await? {
             Out::ServiceSafePoints(answer) => Ok(answer),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -626,21 +627,21 @@ impl kv::Pd for PdClient {
         let request = GatewayAliveRequest { gateway_id: gateway };
         match self.call(Body::GatewayAlive(request), self.deadline()).await? {
             Out::GatewayAlive(answer) => Ok(answer.alive),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError> {
         match self.call(Body::LiveGateways(LiveGatewaysRequest {}), self.deadline()).await? {
             Out::LiveGateways(answer) => Ok(answer.gateway_ids),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
     async fn set_placement_rules(&self, rules: wire::PlacementRules) -> Result<(), PdError> {
         match self.call(Body::SetPlacementRules(rules), self.deadline()).await? {
             Out::SetPlacementRules(_) => Ok(()),
-            _ => Err(odd_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -657,7 +658,7 @@ impl kv::Pd for PdClient {
                     )));
                 }
                 Out::CatalogPublish(_) => {}
-                _ => return Err(odd_answer()),
+                _ => return Err(unexpected_response()),
             }
         }
     }

@@ -68,7 +68,7 @@ struct ReportedRegion {
     term: Term,
     applied: LogIndex,
     /// The peers that have caught up with the log. PD waits for a learner to appear here before it promotes it.
-    following: Vec<PeerId>,
+    caught_up_peers: Vec<PeerId>,
     /// Whether the region's affinity (the gateway that uses it most) has changed since the report.
     is_outdated: bool,
 }
@@ -76,7 +76,7 @@ struct ReportedRegion {
 impl ReportedRegion {
     /// Returns the fields whose change triggers an immediate heartbeat to PD.
     fn urgent_fields(&self) -> (Epoch, Term, &[PeerId], bool) {
-        (self.epoch, self.term, &self.following, self.is_outdated)
+        (self.epoch, self.term, &self.caught_up_peers, self.is_outdated)
     }
 }
 
@@ -86,17 +86,17 @@ impl ReportedRegion {
 struct ReplicaSummary {
     /// The store's change counter ([`StoreHandle::changes`]) just before `replicas` was read. If the counter has
     /// advanced since, `replicas` is out of date.
-    changes: u64,
+    change_count: u64,
     /// The status of each replica, sorted by region id. The change counter does not cover PD's own region, so that
     /// region's status (the first) is always read afresh.
     replicas: Vec<ReplicaStatus>,
 }
 
 impl ReplicaSummary {
-    fn of(store: &StoreHandle, last: ReplicaSummary) -> ReplicaSummary {
+    fn refresh(store: &StoreHandle, last: ReplicaSummary) -> ReplicaSummary {
         let changes = store.changes();
-        if last.changes != changes {
-            return ReplicaSummary { changes, replicas: store.statuses() };
+        if last.change_count != changes {
+            return ReplicaSummary { change_count: changes, replicas: store.statuses() };
         }
         let mut summary = last;
         let first = summary.replicas.first_mut().filter(|r| r.view.region.id == PD_REGION);
@@ -117,12 +117,12 @@ impl ReplicaSummary {
 struct HeartbeatReporter {
     /// The value of `StoreHandle::changes` at the last periodic heartbeat. While that counter is unchanged, the
     /// replicas need not be checked for changes to report.
-    settled: Option<u64>,
+    reported_change_count: Option<u64>,
     leaders: usize,
     /// The regions that this store leads, in the state last reported to the PD whose term is `pd_term`.
     reported: BTreeMap<RegionId, ReportedRegion>,
     pd_term: u64,
-    last: Option<Instant>,
+    last_report_at: Option<Instant>,
     last_full: Option<Instant>,
 }
 
@@ -131,8 +131,8 @@ struct DueReport<'a> {
     full: bool,
     /// Whether this is the regular once-a-second heartbeat. Only such a heartbeat includes the regions in which nothing
     /// but the applied index has changed.
-    beat: bool,
-    changes: u64,
+    periodic: bool,
+    change_count: u64,
     regions: Vec<&'a ReplicaStatus>,
     /// The number of regions that this store leads.
     leaders: usize,
@@ -148,22 +148,22 @@ fn reported_region(replica: &ReplicaStatus) -> ReportedRegion {
         epoch: replica.view.region.epoch,
         term: replica.view.term,
         applied: replica.applied,
-        following: replica.progress.iter().filter(close).map(|p| p.peer).collect(),
+        caught_up_peers: replica.progress.iter().filter(close).map(|p| p.peer).collect(),
         is_outdated: false,
     }
 }
 
 impl HeartbeatReporter {
     /// Includes a region in the next heartbeat to PD, even if its replica's status is unchanged.
-    fn outdate(&mut self, region: RegionId) {
+    fn mark_outdated(&mut self, region: RegionId) {
         if let Some(reported) = self.reported.get_mut(&region) {
-            (reported.is_outdated, self.settled) = (true, None);
+            (reported.is_outdated, self.reported_change_count) = (true, None);
         }
     }
 
     fn due<'a>(&self, now: Instant, summary: &'a ReplicaSummary) -> Option<DueReport<'a>> {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
-        let (beat, changes) = (over(self.last, BEAT), summary.changes);
+        let (beat, changes) = (over(self.last_report_at, BEAT), summary.change_count);
         let changed = |r: &ReplicaStatus| {
             let (now, before) = (reported_region(r), self.reported.get(&r.view.region.id));
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
@@ -171,13 +171,19 @@ impl HeartbeatReporter {
             before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
         };
         let leads_pd = summary.pd_region().is_some();
-        if self.settled == Some(changes)
+        if self.reported_change_count == Some(changes)
             && !over(self.last_full, FULL)
             && self.reported.contains_key(&PD_REGION) == leads_pd
         {
             let regions: Vec<_> = summary.pd_region().into_iter().filter(|r| changed(r)).collect();
             let leaders = self.leaders;
-            return (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders });
+            return (beat || !regions.is_empty()).then_some(DueReport {
+                full: false,
+                periodic: beat,
+                change_count: changes,
+                regions,
+                leaders,
+            });
         }
         let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
@@ -185,18 +191,24 @@ impl HeartbeatReporter {
         let led_regions: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
         let lost = self.reported.keys().any(|id| !led_regions.contains(id));
         if lost || over(self.last_full, FULL) {
-            return Some(DueReport { full: true, beat: true, changes, regions: serving, leaders });
+            return Some(DueReport { full: true, periodic: true, change_count: changes, regions: serving, leaders });
         }
         let regions: Vec<_> = serving.iter().filter(|r| changed(r)).copied().collect();
-        (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders })
+        (beat || !regions.is_empty()).then_some(DueReport {
+            full: false,
+            periodic: beat,
+            change_count: changes,
+            regions,
+            leaders,
+        })
     }
 
     /// Records that PD has accepted a heartbeat. Returns `true` if PD has failed over, and the new PD still needs the
     /// full list of this store's regions.
     fn on_accepted(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
-        self.last = Some(now);
-        if due.beat {
-            (self.settled, self.leaders) = (Some(due.changes), due.leaders);
+        self.last_report_at = Some(now);
+        if due.periodic {
+            (self.reported_change_count, self.leaders) = (Some(due.change_count), due.leaders);
         }
         let new_pd = std::mem::replace(&mut self.pd_term, pd_term) != pd_term;
         if due.full {
@@ -249,16 +261,17 @@ impl Heartbeat {
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
         let (mut reporter, mut trouble, mut cpu) = (HeartbeatReporter::default(), String::new(), CpuMeter::default());
-        let (mut summary, mut fitness, mut measuring, mut soon) = (ReplicaSummary::default(), self.fitness(), true, 0);
+        let (mut summary, mut fitness, mut measuring, mut soon) =
+            (ReplicaSummary::default(), self.health_state(), true, 0);
         loop {
-            let seen = summary.changes;
-            summary = ReplicaSummary::of(&self.store, summary);
-            measuring |= summary.changes != seen;
+            let seen = summary.change_count;
+            summary = ReplicaSummary::refresh(&self.store, summary);
+            measuring |= summary.change_count != seen;
             let now = self.clock.now();
-            if std::mem::replace(&mut fitness, self.fitness()) != fitness {
-                reporter.last = None;
+            if std::mem::replace(&mut fitness, self.health_state()) != fitness {
+                reporter.last_report_at = None;
             }
-            self.load.take_news().into_iter().for_each(|region| reporter.outdate(region));
+            self.load.take_news().into_iter().for_each(|region| reporter.mark_outdated(region));
             if let Some(due) = reporter.due(now, &summary) {
                 if measuring {
                     let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
@@ -270,7 +283,7 @@ impl Heartbeat {
                     Ok(answer) => answer.refusal.clone(),
                     Err(reason) => reason.clone(),
                 };
-                self.report_trouble(&mut trouble, refusal_text);
+                self.log_error_change(&mut trouble, refusal_text);
                 let Ok(answer) = answer else {
                     self.clock.sleep(RETRY).await;
                     continue;
@@ -282,9 +295,9 @@ impl Heartbeat {
                     self.store.damage().allow_replacement();
                 }
                 if answer.removed {
-                    self.must_end(self.removal_reason());
+                    self.request_stop(self.removal_reason());
                 } else if let Err(reason) = self.drivers.version.learn(answer.version) {
-                    self.must_end(reason);
+                    self.request_stop(reason);
                 }
                 let again = reporter.on_accepted(now, answer.pd_term, &due);
                 self.handle_response(answer, due.full).await;
@@ -323,7 +336,7 @@ impl Heartbeat {
 
     /// Returns whether the process is stopping, and how full its disk is. A change of either triggers an immediate
     /// heartbeat to PD.
-    fn fitness(&self) -> (bool, DiskRoom) {
+    fn health_state(&self) -> (bool, DiskRoom) {
         (self.stopping.load(Ordering::Relaxed), self.store.disk_room())
     }
 
@@ -363,7 +376,7 @@ impl Heartbeat {
             // After a failed read, the next full heartbeat tries again.
             recovery_plans: if due.full { self.membership.recovery_plans().unwrap_or_default() } else { vec![] },
             safe_point: Some(self.old_versions.report()),
-            stale: if due.full { replicas.iter().filter_map(orphan).collect() } else { vec![] },
+            stale: if due.full { replicas.iter().filter_map(orphan_candidate).collect() } else { vec![] },
         }
     }
 
@@ -387,13 +400,13 @@ impl Heartbeat {
     }
 
     /// Tells the process to stop this node.
-    fn must_end(&self, reason: String) {
+    fn request_stop(&self, reason: String) {
         if self.end.send_replace(Some(reason.clone())).is_none() {
             tracing::error!(reason, "this node must stop");
         }
     }
 
-    fn report_trouble(&self, before: &mut String, now: String) {
+    fn log_error_change(&self, before: &mut String, now: String) {
         if *before == now {
             return;
         }
@@ -453,7 +466,7 @@ impl Heartbeat {
 
 /// Returns the identity of a replica that does not hear from a leader, so that PD can check whether it is still a
 /// member of its region. That applies to replicas that know no leader, and to hibernating followers.
-fn orphan(replica: &ReplicaStatus) -> Option<StaleReplica> {
+fn orphan_candidate(replica: &ReplicaStatus) -> Option<StaleReplica> {
     let view = &replica.view;
     let hears = view.leader.is_some() && !(view.asleep && view.role == Role::Follower);
     (!hears).then(|| StaleReplica {
@@ -530,7 +543,7 @@ mod tests {
         let now = Instant(Duration::from_millis(ms));
         // Fake the store's change counter with a hash of the replicas, so that equal input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
-        let summary = ReplicaSummary { changes, replicas: replicas.to_vec() };
+        let summary = ReplicaSummary { change_count: changes, replicas: replicas.to_vec() };
         let due = r.due(now, &summary)?;
         let ids = due.regions.iter().map(|r| r.view.region.id.0).collect();
         let again = r.on_accepted(now, pd_term, &due);
@@ -542,7 +555,7 @@ mod tests {
         let seen_as = |role, asleep| {
             let mut replica = replica(1, 7, 5);
             replica.view = Arc::new(ReplicaView { role, asleep, ..ReplicaView::clone(&replica.view) });
-            orphan(&replica).is_some()
+            orphan_candidate(&replica).is_some()
         };
         assert!(seen_as(Role::Follower, true), "its removal may have passed it by");
         assert!(!seen_as(Role::Follower, false) && !seen_as(Role::Leader, true));
@@ -560,7 +573,7 @@ mod tests {
         assert_eq!(report(&mut r, 2600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)), "1 is led no more");
         assert_eq!(report(&mut r, 3600, 8, &[replica(2, 6, 5)]), Some((false, vec![], false)), "a beat without news");
         assert_eq!(report(&mut r, 3800, 8, &[replica(2, 6, 5)]), None);
-        r.outdate(RegionId(2));
+        r.mark_outdated(RegionId(2));
         assert_eq!(report(&mut r, 4000, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new affinity");
         assert_eq!(report(&mut r, 4200, 8, &[replica(2, 6, 5)]), None);
         assert_eq!(report(&mut r, 32_600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)));

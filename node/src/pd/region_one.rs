@@ -47,13 +47,13 @@ impl RegionOne {
             let target = self.target();
             match self.store.snapshot(&target).await {
                 Err(e) if self.update_epoch(&e) => {}
-                other => return other.map_err(not_leading),
+                other => return other.map_err(not_leader_error),
             }
         }
     }
 }
 
-fn not_leading(error: RegionError) -> MetaError {
+fn not_leader_error(error: RegionError) -> MetaError {
     MetaError::NotLeading(Box::new(error))
 }
 
@@ -82,7 +82,7 @@ impl MetaStore for RegionOne {
         loop {
             match self.store.propose(&self.target(), batch.clone()).await {
                 Err(ProposeError::Region(e)) if self.update_epoch(&e) => {}
-                Err(ProposeError::Region(e)) => return Err(not_leading(e)),
+                Err(ProposeError::Region(e)) => return Err(not_leader_error(e)),
                 Err(ProposeError::Unknown(reason)) => return Err(MetaError::Unknown(reason)),
                 Ok(()) => return Ok(()),
             }

@@ -68,7 +68,7 @@ pub struct PdRole {
     running: RwLock<Option<Arc<Service>>>,
     /// The deadlock detector, which holds the lock wait-for graph of all stores. A new PD rebuilds it from the stores'
     /// reports.
-    deadlocks: Mutex<Detector>,
+    deadlock_detector: Mutex<Detector>,
     load: Arc<LoadMeter>,
     /// When this node last saw another node as PD.
     other_pd_seen: Mutex<Option<Instant>>,
@@ -84,7 +84,7 @@ impl PdRole {
     pub fn new(origin: PdBootstrap, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
         let leadership = store.watch(PD_REGION);
         let (running, deadlocks, other_pd_seen) = Default::default();
-        PdRole { origin, store, clock, leadership, running, deadlocks, load, other_pd_seen }
+        PdRole { origin, store, clock, leadership, running, deadlock_detector: deadlocks, load, other_pd_seen }
     }
 
     /// Whether this node is PD, as far as it knows.
@@ -118,7 +118,7 @@ impl PdRole {
             let now = *leadership.borrow_and_update();
             self.track_leadership(now).await;
             let next = std::pin::pin!(leadership.changed());
-            let woken = select(next, self.clock.sleep(self.pause(now))).await;
+            let woken = select(next, self.clock.sleep(self.tick_delay(now))).await;
             if now.leader.is_some_and(|leader| leader.store != self.store.store()) {
                 *self.other_pd_seen.lock() = Some(self.clock.now());
             }
@@ -131,7 +131,7 @@ impl PdRole {
     }
 
     /// Returns how long the `run` loop sleeps before its next tick, unless region 1's leadership changes first.
-    fn pause(&self, seen: Leadership) -> Duration {
+    fn tick_delay(&self, seen: Leadership) -> Duration {
         match (seen.serves, self.is_running()) {
             (true, true) => TICK,
             (true, false) => RETRY,
@@ -224,7 +224,7 @@ impl PdRole {
     }
 
     /// Returns the error that this node is not PD, with a leader hint if there is one.
-    fn not_pd(&self) -> RegionError {
+    fn not_pd_error(&self) -> RegionError {
         let seen = *self.leadership.borrow();
         if seen.leader.is_none() && self.region_one().is_none() {
             return RegionError::region_not_found(PD_REGION);
@@ -241,7 +241,7 @@ impl PdRole {
             _ => 0,
         };
         let until = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
-        let Some(service) = self.running.read().clone() else { return error(self.not_pd()) };
+        let Some(service) = self.running.read().clone() else { return error(self.not_pd_error()) };
         if let (Some(header), Some(Body::Timestamp(timestamp_request))) = (&request.header, &request.body) {
             self.count_timestamps(
                 StoreId(header.caller_store),
@@ -249,7 +249,7 @@ impl PdRole {
             );
         }
         let request = match request.body {
-            Some(Body::ReportWaits(report)) => return self.waits_reported(report),
+            Some(Body::ReportWaits(report)) => return self.detect_deadlocks(report),
             body => PdRequest { body, ..request },
         };
         let mut changes = service.changes();
@@ -271,9 +271,9 @@ impl PdRole {
 
     /// Adds a store's row lock waits to the deadlock detector, and returns the deadlocks found. It does not confirm
     /// PD's leadership, because a deadlock is real no matter which node detects it.
-    fn waits_reported(&self, report: wire::ReportWaitsRequest) -> PdResponse {
+    fn detect_deadlocks(&self, report: wire::ReportWaitsRequest) -> PdResponse {
         let waits = report.waits.into_iter().map(Into::into).collect();
-        let found = self.deadlocks.lock().report(report.store_id, waits, self.clock.now());
+        let found = self.deadlock_detector.lock().report(report.store_id, waits, self.clock.now());
         let deadlocks = found.into_iter().map(Into::into).collect();
         let body = Some(Out::ReportWaits(wire::ReportWaitsResponse { deadlocks }));
         PdResponse { body, ..PdResponse::default() }
@@ -281,7 +281,11 @@ impl PdRole {
 
     /// Holds a store's long poll until PD has a scheduling step (such as a split) for that store, or the poll times
     /// out.
-    async fn listen(&self, service: &Service, request: &HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
+    async fn long_poll_steps(
+        &self,
+        service: &Service,
+        request: &HeartbeatRequest,
+    ) -> Result<HeartbeatResponse, MetaError> {
         let until = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
         let mut changes = service.changes();
         loop {
@@ -289,7 +293,7 @@ impl PdRole {
             // A failed service must answer with an error. After an empty answer the store would poll again at once, and
             // spin until this node has given up the PD role.
             if service.has_failed() {
-                return Err(MetaError::NotLeading(Box::new(self.not_pd())));
+                return Err(MetaError::NotLeading(Box::new(self.not_pd_error())));
             }
             if let Some(answer) = service.listen(now(&*self.clock), request).await? {
                 return Ok(answer);
@@ -306,9 +310,9 @@ impl PdRole {
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
         let service = self.running.read().clone();
         let answer = match service {
-            Some(service) if request.listen_ms > 0 => self.listen(&service, &request).await,
+            Some(service) if request.listen_ms > 0 => self.long_poll_steps(&service, &request).await,
             Some(service) => service.heartbeat(now(&*self.clock), request).await,
-            None => Err(MetaError::NotLeading(Box::new(self.not_pd()))),
+            None => Err(MetaError::NotLeading(Box::new(self.not_pd_error()))),
         };
         answer.unwrap_or_else(|error| HeartbeatResponse {
             refusal: error.to_string(),

@@ -146,7 +146,7 @@ impl StoppedStore {
             return Ok(done.filter_map(|r| Region::try_from(r).ok()).collect());
         }
         let mut regions = Vec::new();
-        self.catch_up(plan)?;
+        self.apply_remaining_logs(plan)?;
         for rescue in plan.rescues.iter().filter(|r| r.store_id == self.store.0) {
             let id = region_of(rescue);
             if self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id))?.is_none() {
@@ -157,7 +157,7 @@ impl StoppedStore {
             regions.push(self.recover_region(plan, id, keeps, wall_ms)?);
         }
         regions.extend(self.recover_split_regions(plan)?);
-        if let Some(region_one) = region_one(plan) {
+        if let Some(region_one) = recovered_pd_region(plan) {
             self.identity.set_pd_region(&region_one)?;
         }
         let note = RecoveryNote {
@@ -171,7 +171,7 @@ impl StoppedStore {
 
     /// Applies the remaining Raft log entries of all regions that this store recovers. Call it before rewriting any
     /// region's membership: a rewrite changes the region's epoch, and a pending merge entry would then be refused.
-    fn catch_up(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+    fn apply_remaining_logs(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
         let mut waiting: Vec<RegionId> = mine.collect();
@@ -203,7 +203,7 @@ impl StoppedStore {
     ) -> Result<Region, RecoveryError> {
         let floor = RecoveryFloor { conf_ver: plan.conf_ver_floor, term: Term(plan.term_floor), keeps };
         let also = |state: &dyn Snapshot| match region {
-            PD_REGION => pd_records(state, plan, wall_ms),
+            PD_REGION => pd_counter_writes(state, plan, wall_ms),
             _ => Ok(Vec::new()),
         };
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
@@ -233,7 +233,7 @@ fn region_of(rescue: &wire::Rescue) -> RegionId {
 
 /// Returns the writes that advance PD's persisted id and timestamp counters past any value that the lost stores may
 /// have issued.
-fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
+fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
     let range = pd::keys::all();
     let mut cursor = state.cursor(Cf::Data, &range.start, &range.end);
     let (mut durable, mut more) = (BTreeMap::new(), cursor.seek_to_first()?);
@@ -253,7 +253,7 @@ fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result
 
 /// Returns the metadata of region 1 (PD's region) after the recovery, so that the stores can find PD. Returns `None` if
 /// the plan does not recover region 1.
-fn region_one(plan: &RecoveryPlan) -> Option<wire::Region> {
+fn recovered_pd_region(plan: &RecoveryPlan) -> Option<wire::Region> {
     let rescue = plan.rescues.iter().find(|r| r.region.as_ref().is_some_and(|r| r.id == PD_REGION.0))?;
     let peer = wire::Peer { id: rescue.peer_id, store_id: rescue.store_id, role: wire::PeerRole::Voter as i32 };
     let mut region = rescue.region.clone()?;

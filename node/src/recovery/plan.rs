@@ -59,7 +59,7 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
     for known_replicas in regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)) {
         match known_replicas.memberships().all(|region| has_quorum(&region, &lost)) {
             true => left_alone += 1,
-            false => rescues.push(rescue(known_replicas, &lost)?),
+            false => rescues.push(plan_region_recovery(known_replicas, &lost)?),
         }
     }
     if rescues.is_empty() {
@@ -69,7 +69,7 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
         ));
     }
     let kept_regions: Vec<_> = regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)).collect();
-    rescues.iter_mut().try_for_each(|rescue| narrow(&kept_regions, rescue))?;
+    rescues.iter_mut().try_for_each(|rescue| shrink_range(&kept_regions, rescue))?;
     let all = || surveys.iter().flat_map(|s| &s.replicas);
     let conf_vers = all().filter_map(|r| r.region.as_ref()?.epoch).map(|e| e.conf_ver);
     Ok(RecoveryPlan {
@@ -78,7 +78,7 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
         plan_id: recovery_options.plan_id,
         lost_stores: lost.iter().map(|s| s.0).collect(),
         sites: surveys.iter().map(site).collect(),
-        holes: holes(kept_regions.iter().map(|k| &k.region.range)).iter().map(Into::into).collect(),
+        holes: uncovered_ranges(kept_regions.iter().map(|k| &k.region.range)).iter().map(Into::into).collect(),
         left_alone,
         conf_ver_floor: conf_vers.max().unwrap_or(0) + CONF_VERS_SKIPPED,
         term_floor: all().map(|r| r.term.max(r.last_term)).max().unwrap_or(0) + TERMS_SKIPPED,
@@ -92,7 +92,7 @@ fn site(survey: &RecoverySurvey) -> RecoverySite {
     RecoverySite { store_id: survey.store_id, uuid: survey.uuid.clone(), boot_id: survey.boot_id }
 }
 
-fn names<'a>(stores: impl IntoIterator<Item = &'a StoreId>) -> String {
+fn format_store_ids<'a>(stores: impl IntoIterator<Item = &'a StoreId>) -> String {
     stores.into_iter().map(|s| s.0.to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -117,23 +117,23 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
     if !unknown.is_empty() {
         return Err(format!(
             "no surveyed store has heard of store {}: known are {}",
-            names(unknown),
-            names(&known_stores)
+            format_store_ids(unknown),
+            format_store_ids(&known_stores)
         ));
     }
     if lost.is_empty() {
-        return Err(format!("which stores are lost? Known are {}", names(&known_stores)));
+        return Err(format!("which stores are lost? Known are {}", format_store_ids(&known_stores)));
     }
     let both: Vec<_> = lost.intersection(&surveyed).collect();
     if !both.is_empty() {
-        return Err(format!("store {} is named lost and surveyed: it is here", names(both)));
+        return Err(format!("store {} is named lost and surveyed: it is here", format_store_ids(both)));
     }
     let missing: Vec<_> = known_stores.iter().filter(|s| !lost.contains(s) && !surveyed.contains(s)).collect();
     match missing.is_empty() {
         true => Ok(()),
         false => Err(format!(
             "store {} is neither surveyed nor named lost: its replicas may be the better ones, or a quorum",
-            names(missing)
+            format_store_ids(missing)
         )),
     }
 }
@@ -172,7 +172,7 @@ pub(super) fn has_quorum(region: &Region, lost: &BTreeSet<StoreId>) -> bool {
     enough(&incoming) && (!joint || enough(&outgoing))
 }
 
-fn rescue(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
+fn plan_region_recovery(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
     let id = known_replicas.region.id.0;
     let usable = |(store, replica_state, region): &&(StoreId, &ReplicaRemains, Region)| {
         !replica_state.taking_snapshot && !lost.contains(store) && region.peer_on(*store).is_some()
@@ -208,7 +208,7 @@ fn rescue(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Resul
 
 /// Shrinks the key range of a region that an unsafe recovery restores, so that it overlaps no other region. An overlap
 /// means that the surviving replica missed a split or merge. The region keeps only the keys that no newer region has.
-fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
+fn shrink_range(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];
     for other in regions.iter().map(|k| &k.region).filter(|other| other.id != region.id) {
@@ -219,7 +219,7 @@ fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), Str
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);
-        keeps = keeps.iter().flat_map(|range| without(range, &common)).collect();
+        keeps = keeps.iter().flat_map(|range| subtract_range(range, &common)).collect();
     }
     match &keeps[..] {
         [all] if *all == region.range => Ok(()),
@@ -239,7 +239,7 @@ fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), Str
 }
 
 /// Returns the parts of `range` outside of `cut`.
-fn without(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
+fn subtract_range(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
     let Some(cut) = range.intersect(cut) else { return vec![range.clone()] };
     let before = (range.start < cut.start).then(|| KeyRange::new(range.start.clone(), cut.start.clone()));
     let goes_on = !cut.end.is_empty() && (range.end.is_empty() || cut.end < range.end);
@@ -247,7 +247,7 @@ fn without(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
     before.into_iter().chain(after).collect()
 }
 
-fn holes<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
+fn uncovered_ranges<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
     let mut sorted: Vec<_> = ranges.collect();
     sorted.sort_by(|a, b| a.start.cmp(&b.start));
     let (mut holes, mut next) = (Vec::new(), Some(bytes::Bytes::new()));

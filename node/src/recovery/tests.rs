@@ -135,7 +135,7 @@ fn founder(store: u64) -> (Arc<dyn Engine>, Arc<dyn LogEngine>) {
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::default()));
     let founders: Vec<_> =
         (1..=3).map(|i| Founder { address: format!("n{i}:1"), uuid: Bytes::copy_from_slice(&[i; 16]) }).collect();
-    let record = compose(crate::founding::record::Proposal::of(7, 1), &founders);
+    let record = compose(crate::founding::record::Proposal::new(7, 1), &founders);
     let mut identity = Identity::open(engine.clone(), [store as u8; 16]).unwrap();
     identity.hold(record.clone()).unwrap();
     identity.start(StoreId(store)).unwrap();

@@ -32,7 +32,7 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
     match store.verified(region, mark) {
         Some(HashedReplica { tree: Err(refusal), .. }) => VerifyResponse { refusal, hash: None },
         Some(HashedReplica { region, index, tree: Ok(tree), .. }) => {
-            let levels = if request.levels { tree.levels.iter().map(level).collect() } else { vec![] };
+            let levels = if request.levels { tree.levels.iter().map(encode_level).collect() } else { vec![] };
             let root = Bytes::copy_from_slice(&tree.root);
             let (region, index, records) = (Some((&*region).into()), index.0, tree.records);
             VerifyResponse { refusal: String::new(), hash: Some(ReplicaHash { region, index, records, root, levels }) }
@@ -41,13 +41,13 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
     }
 }
 
-fn level(level: &Level) -> HashLevel {
+fn encode_level(level: &Level) -> HashLevel {
     let node = |n: &Node| HashNode { start: n.start.clone(), hash: Bytes::copy_from_slice(&n.hash) };
     HashLevel { bits: level.bits, nodes: level.nodes.iter().map(node).collect() }
 }
 
 /// Decodes the Merkle tree of a response. Fails with the reason if it is missing or malformed.
-pub(super) fn tree(hash: Option<ReplicaHash>) -> Result<Arc<MerkleTree>, String> {
+pub(super) fn decode_tree(hash: Option<ReplicaHash>) -> Result<Arc<MerkleTree>, String> {
     let hash = hash.ok_or("it is gone")?;
     let range: KeyRange = hash.region.and_then(|r| r.range).ok_or("it has no range")?.into();
     let bytes = |hash: &[u8]| Hash::try_from(hash).map_err(|_| format!("a hash of {} bytes", hash.len()));

@@ -67,7 +67,7 @@ impl Verifier {
         let id = RegionId(request.region_id);
         let end = self.clock.now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
         let (mark, mut region) = match request.mark {
-            0 => self.begin(id).await?,
+            0 => self.begin_check(id).await?,
             mark => (mark, region_of(&self.find(id).await?)?),
         };
         let mut replies = BTreeMap::<StoreId, HashReply>::new();
@@ -102,7 +102,7 @@ impl Verifier {
 
     /// Starts a comparison: makes the region's leader propose a log entry (a mark) at which all replicas hash their
     /// data. Returns the comparison's id and the region's metadata.
-    async fn begin(&self, id: RegionId) -> Result<(u64, Region), PdError> {
+    async fn begin_check(&self, id: RegionId) -> Result<(u64, Region), PdError> {
         let mut trouble = String::new();
         for attempt in 0..BEGIN_ATTEMPTS {
             if attempt > 0 {
@@ -157,10 +157,10 @@ impl Verifier {
         let hashes: BTreeMap<_, _> =
             replies.into_iter().filter_map(|(store, reply)| Some((store, reply.ok()??))).collect();
         let mut differences = Vec::new();
-        if let Some(usual) = most_alike(&hashes) {
+        if let Some(usual) = majority_store(&hashes) {
             for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&usual])) {
                 differences
-                    .push(self.difference(region.id, mark, usual, &hashes[&usual], *store, &hashes[store]).await);
+                    .push(self.find_differences(region.id, mark, usual, &hashes[&usual], *store, &hashes[store]).await);
             }
         }
         let outcome = match (differences.is_empty(), hashes.len() == region.peers.len()) {
@@ -180,7 +180,7 @@ impl Verifier {
     }
 
     /// Finds the key ranges in which the replica on `store` differs from the reference replica, which is on `usual`.
-    async fn difference(
+    async fn find_differences(
         &self,
         region: RegionId,
         mark: u64,
@@ -195,7 +195,7 @@ impl Verifier {
         }
         let (a, b) =
             (self.fetch_hashes(usual, region, mark, true).await, self.fetch_hashes(store, region, mark, true).await);
-        let trees = a.and_then(answer::tree).and_then(|a| Ok((a, b.and_then(answer::tree)?)));
+        let trees = a.and_then(answer::decode_tree).and_then(|a| Ok((a, b.and_then(answer::decode_tree)?)));
         difference.ranges = match trees {
             Ok((a, b)) => differences(&a, &b).iter().map(Into::into).collect(),
             // One replica's Merkle tree is no longer available, so report the region's whole range as different.
@@ -231,7 +231,7 @@ fn hashes_match(a: &ReplicaHash, b: &ReplicaHash) -> bool {
 }
 
 /// Returns a store from the largest group of identical replicas. Ties go to the smallest store id.
-fn most_alike(hashes: &BTreeMap<StoreId, ReplicaHash>) -> Option<StoreId> {
+fn majority_store(hashes: &BTreeMap<StoreId, ReplicaHash>) -> Option<StoreId> {
     let friends = |store: &StoreId| hashes.values().filter(|other| hashes_match(other, &hashes[store])).count();
     hashes.keys().copied().rev().max_by_key(friends)
 }
@@ -245,7 +245,7 @@ mod tests {
         let hash = |root: &'static str| ReplicaHash { root: root.into(), ..ReplicaHash::default() };
         let verdict_of = |roots: &[&'static str]| {
             let hashes = (1..).map(StoreId).zip(roots.iter().map(|root| hash(root))).collect();
-            most_alike(&hashes)
+            majority_store(&hashes)
         };
         assert_eq!(verdict_of(&["a", "b", "b"]), Some(StoreId(2)));
         assert_eq!(verdict_of(&["a", "b"]), Some(StoreId(1)));

@@ -75,7 +75,7 @@ impl PeriodicVerifier {
 
     async fn verify_region(&self, region: RegionId) {
         let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
-        let answer = match self.outcome(region).await {
+        let answer = match self.verify_and_wait(region).await {
             Ok(answer) => answer,
             // Do not retry now. Either the region no longer exists, or the next cycle over all regions checks it.
             Err(error) => {
@@ -101,7 +101,7 @@ impl PeriodicVerifier {
         }
     }
 
-    async fn outcome(&self, region: RegionId) -> Result<VerifyRegionResponse, PdError> {
+    async fn verify_and_wait(&self, region: RegionId) -> Result<VerifyRegionResponse, PdError> {
         let wait_ms = WAIT_MAX.as_millis() as u64;
         let mut request = VerifyRegionRequest { region_id: region.0, mark: 0, wait_ms };
         for _ in 1..LOOKS_AT_MOST {

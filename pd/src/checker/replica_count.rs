@@ -30,13 +30,13 @@ pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (voters, target_count) = (view.voters().count(), wanted(survey, view));
     match voters.cmp(&target_count) {
-        std::cmp::Ordering::Less => too_few(survey, view, target_count - voters),
-        std::cmp::Ordering::Greater => too_many(survey, view),
+        std::cmp::Ordering::Less => plan_add_voters(survey, view, target_count - voters),
+        std::cmp::Ordering::Greater => plan_remove_voter(survey, view),
         std::cmp::Ordering::Equal => None,
     }
 }
 
-fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
+fn plan_add_voters(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
     let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
     let (mut remaining, mut arriving) = (here.clone(), Vec::new());
@@ -65,7 +65,7 @@ fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Op
 /// 4. The remaining voters are spread best over failure domains.
 /// 5. It is a follower.
 /// 6. Its store has the most data.
-fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+fn plan_remove_voter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (target_count, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // Remove voters only down to the policy's count, even if fewer stores are usable at present.
     if target_count < eligibility.replicas {

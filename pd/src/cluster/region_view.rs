@@ -134,7 +134,7 @@ impl RegionView {
     }
 
     /// Carries the load and affinity history over from `old`, the region's previous report.
-    pub(super) fn follows(&mut self, now: ClockReading, old: &RegionView) {
+    pub(super) fn inherit_history(&mut self, now: ClockReading, old: &RegionView) {
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };

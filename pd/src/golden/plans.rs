@@ -127,7 +127,7 @@ impl PlanScript {
         }
         for id in due {
             let Some(op) = self.operators.get(id) else { continue };
-            let (step, region) = (op.plan.steps[op.at].clone(), op.plan.region);
+            let (step, region) = (op.plan.steps[op.step_index].clone(), op.plan.region);
             let _ = writeln!(out, "{region}: {step}");
             let Some(view) = self.cluster.region(region).cloned() else { continue };
             for changed in after(&step, view, &self.cluster) {

@@ -16,7 +16,7 @@ use crate::{
     cluster::{Cluster, RegionView},
 };
 
-fn stores(list: &[StoreId]) -> String {
+fn format_stores(list: &[StoreId]) -> String {
     list.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
@@ -27,9 +27,9 @@ impl fmt::Display for Step {
             Step::AddLearner { store, peer } => write!(f, "add learner {peer} on {store}"),
             Step::Joint { promote, demote } => match (promote.is_empty(), demote.is_empty()) {
                 (true, true) => f.write_str("leave the joint state"),
-                (false, true) => write!(f, "promote {}", stores(promote)),
-                (true, false) => write!(f, "demote {}", stores(demote)),
-                (false, false) => write!(f, "promote {} and demote {}", stores(promote), stores(demote)),
+                (false, true) => write!(f, "promote {}", format_stores(promote)),
+                (true, false) => write!(f, "demote {}", format_stores(demote)),
+                (false, false) => write!(f, "promote {} and demote {}", format_stores(promote), format_stores(demote)),
             },
             Step::Remove { store } => write!(f, "remove the learner on {store}"),
             Step::TransferLeader { to } => write!(f, "let {to} lead"),
@@ -65,7 +65,7 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
             Kind::Split(SplitStep { by: by as i32, keys, ids: ids.collect() })
         }
         Step::Merge { into } => Kind::Merge(MergeStep { into: Some((&cluster.region(*into)?.region).into()) }),
-        change => Kind::ChangePeers(ChangePeersStep { changes: changes(change, view)? }),
+        change => Kind::ChangePeers(ChangePeersStep { changes: peer_changes(change, view)? }),
     };
     Some(RegionStep {
         operator_id: op.id.0,
@@ -76,7 +76,7 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
     })
 }
 
-fn changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
+fn peer_changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
     use peer_change_step::Kind;
     let id = |store: &StoreId| view.region.peer_on(*store).map(|p| p.id.0);
     let kinds: Option<Vec<Kind>> = match step {
@@ -103,9 +103,9 @@ impl Operator {
             rule: self.plan.rule.into(),
             reason: self.plan.reason.clone(),
             steps: self.plan.steps.iter().map(ToString::to_string).collect(),
-            done: self.at as u32,
+            done: self.step_index as u32,
             state: OperatorState::Running as i32,
-            outcome: self.trouble.clone(),
+            outcome: self.last_error.clone(),
             age_ms: now.monotonic_ms.saturating_sub(self.since_ms),
             ran_ms: 0,
         }

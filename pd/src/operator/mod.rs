@@ -214,19 +214,19 @@ pub struct Operator {
     pub(crate) stores: Vec<StoreId>,
     /// The stores on which this operator ignores unexpected peer changes. It has replaced another operator, whose last
     /// step may still add or remove a learner on these stores.
-    pub(crate) loose: Vec<StoreId>,
+    pub(crate) ignored_stores: Vec<StoreId>,
     /// The index in `plan.steps` of the current step, which is the first one that is not done.
-    pub(crate) at: usize,
+    pub(crate) step_index: usize,
     /// When the operator started, on PD's monotonic clock.
     pub(crate) since_ms: u64,
     /// When the current step (index `at`) began, in ms on PD's monotonic clock.
     pub(crate) step_since_ms: u64,
     /// When the current step was last sent, and the region's term then.
-    pub(crate) sent: Option<(u64, proto::Term)>,
+    pub(crate) last_sent: Option<(u64, proto::Term)>,
     /// The number of times that the region's leader has refused the current step.
     pub(crate) refusals: u32,
     /// Why the current step last failed or could not be sent, as shown to administrators.
-    pub(crate) trouble: String,
+    pub(crate) last_error: String,
 }
 
 /// How an operator ended.

@@ -29,16 +29,16 @@ pub fn look(op: &Operator, cluster: &Cluster) -> OperatorProgress {
     let steps = &op.plan.steps;
     let Some(view) = cluster.region(op.plan.region) else {
         // A region disappears from the cluster view when a newer region covers its range.
-        return match steps.get(op.at) {
+        return match steps.get(op.step_index) {
             Some(Step::Merge { .. }) => OperatorProgress::At(steps.len()),
             _ => OperatorProgress::Astray(format!("region {} is not there any more", op.plan.region.0)),
         };
     };
-    let mut at = op.at;
+    let mut at = op.step_index;
     while steps.get(at).is_some_and(|step| is_done(step, op, view)) {
         at += 1;
     }
-    if let Some(reason) = deviation(op, at, view) {
+    if let Some(reason) = unexpected_change(op, at, view) {
         return OperatorProgress::Astray(reason);
     }
     OperatorProgress::At(at)
@@ -64,7 +64,7 @@ fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {
 }
 
 /// Returns the stores that have a peer once the first `at` steps are done, sorted.
-fn stores_at(op: &Operator, at: usize) -> Vec<StoreId> {
+fn stores_after_steps(op: &Operator, at: usize) -> Vec<StoreId> {
     let mut stores = op.stores.clone();
     for step in &op.plan.steps[..at.min(op.plan.steps.len())] {
         match step {
@@ -78,31 +78,32 @@ fn stores_at(op: &Operator, at: usize) -> Vec<StoreId> {
 }
 
 /// Returns the id of the learner that the operator adds on `store`, if any.
-fn arrives_as(op: &Operator, store: StoreId) -> Option<PeerId> {
+fn added_learner_id(op: &Operator, store: StoreId) -> Option<PeerId> {
     op.plan.steps.iter().find_map(|step| match step {
         Step::AddLearner { store: at, peer } if *at == store => Some(*peer),
         _ => None,
     })
 }
 
-fn deviation(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
+fn unexpected_change(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let splits = op.plan.steps.iter().any(|s| matches!(s, Step::Split { .. }));
     // A merge's source gets a new epoch when the merge is prepared, and another one if it is rolled back.
     let merges = matches!(op.plan.steps.get(at), Some(Step::Merge { .. }));
     if view.region.epoch.version != op.plan.epoch.version && !splits && !merges {
         return Some("the region's borders have changed".into());
     }
-    let without_loose = |stores: Vec<StoreId>| stores.into_iter().filter(|s| !op.loose.contains(s)).collect::<Vec<_>>();
+    let without_loose =
+        |stores: Vec<StoreId>| stores.into_iter().filter(|s| !op.ignored_stores.contains(s)).collect::<Vec<_>>();
     let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
     now.sort_unstable();
     let now = without_loose(now);
     // The region's peers must be those expected either before or after the current step. Both are valid, because a new
     // learner appears at once, but its step counts as done only when it has caught up.
-    if now != without_loose(stores_at(op, at)) && now != without_loose(stores_at(op, at + 1)) {
+    if now != without_loose(stores_after_steps(op, at)) && now != without_loose(stores_after_steps(op, at + 1)) {
         let list: Vec<_> = now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));
     }
     let stranger =
-        |p: &&proto::Peer| arrives_as(op, p.store).is_some_and(|id| id != p.id) && !op.stores.contains(&p.store);
+        |p: &&proto::Peer| added_learner_id(op, p.store).is_some_and(|id| id != p.id) && !op.stores.contains(&p.store);
     view.region.peers.iter().find(stranger).map(|p| format!("{} on {} is not its own", p.id, p.store))
 }

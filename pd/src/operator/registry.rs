@@ -35,23 +35,23 @@ pub struct PlanRejection(pub String);
 /// All running operators, and a history of finished ones.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
-    next: u64,
+    next_id: u64,
     running: BTreeMap<OperatorId, Operator>,
     /// The operator that is running on each region. A merge also occupies its target region.
-    holders: BTreeMap<RegionId, OperatorId>,
+    by_region: BTreeMap<RegionId, OperatorId>,
     finished: VecDeque<FinishedOperator>,
     /// The number of finished operators, keyed by (name of the rule that planned them, outcome).
-    ended: BTreeMap<(&'static str, &'static str), u64>,
+    finished_counts: BTreeMap<(&'static str, &'static str), u64>,
     /// Whether to skip the quorum safety check of each step. Set only by tests, to inject
     /// `Planted::RemovalBelowQuorum`.
     #[cfg(feature = "planted-bugs")]
-    pub(crate) reckless: bool,
+    pub(crate) skip_safety_check: bool,
 }
 
 impl Operators {
     /// Creates an empty registry for a PD that leads region 1 in `term`. The term makes its operator ids unique.
     pub fn new(term: Term) -> Self {
-        Operators { next: term.0 << COUNT_BITS, ..Operators::default() }
+        Operators { next_id: term.0 << COUNT_BITS, ..Operators::default() }
     }
 
     /// Checks whether the plan would be admitted now. Returns the operators that it would replace, or the refusal.
@@ -71,7 +71,7 @@ impl Operators {
         }
         let mut replaced = Vec::new();
         for region in [Some(plan.region), plan.neighbour()].into_iter().flatten() {
-            match self.holders.get(&region).and_then(|id| self.running.get(id)) {
+            match self.by_region.get(&region).and_then(|id| self.running.get(id)) {
                 Some(op) if op.plan.kind >= plan.kind => {
                     return refuse(format!(
                         "operator {} ({}) runs on region {}: cancel it or wait",
@@ -86,7 +86,7 @@ impl Operators {
             return refuse(format!("{} did not succeed on region {} just now", plan.rule, plan.region.0));
         }
         let live = |store| cluster.is_live(now, store);
-        match plan.steps.first().and_then(|step| self.unsafe_step(step, view, &live)) {
+        match plan.steps.first().and_then(|step| self.unsafe_reason(step, view, &live)) {
             Some(reason) => refuse(reason),
             None => Ok(replaced),
         }
@@ -106,9 +106,9 @@ impl Operators {
     pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, PlanRejection> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
-        let loose = take_over(&mut plan, under_way.filter(|old| old.sent.is_some()));
-        self.next += 1;
-        let id = OperatorId(self.next);
+        let loose = adapt_to_replaced(&mut plan, under_way.filter(|old| old.last_sent.is_some()));
+        self.next_id += 1;
+        let id = OperatorId(self.next_id);
         for old in replaced {
             self.end(now, old, Outcome::Replaced(id));
         }
@@ -116,19 +116,19 @@ impl Operators {
         let mut stores: Vec<_> = peers.iter().map(|p| p.store).collect();
         stores.sort_unstable();
         for region in [Some(plan.region), plan.neighbour()].into_iter().flatten() {
-            self.holders.insert(region, id);
+            self.by_region.insert(region, id);
         }
         let operator = Operator {
             id,
             plan,
             stores,
-            loose,
-            at: 0,
+            ignored_stores: loose,
+            step_index: 0,
             since_ms: now.monotonic_ms,
             step_since_ms: now.monotonic_ms,
-            sent: None,
+            last_sent: None,
             refusals: 0,
-            trouble: String::new(),
+            last_error: String::new(),
         };
         self.running.insert(id, operator);
         Ok(id)
@@ -141,22 +141,23 @@ impl Operators {
             match progress::look(op, cluster) {
                 OperatorProgress::Astray(reason) => ended.push((op.id, Outcome::Cancelled(reason))),
                 OperatorProgress::At(at) if at == op.plan.steps.len() => {
-                    op.at = at;
+                    op.step_index = at;
                     ended.push((op.id, Outcome::Done));
                 }
-                OperatorProgress::At(at) if at != op.at => {
-                    op.at = at;
+                OperatorProgress::At(at) if at != op.step_index => {
+                    op.step_index = at;
                     op.step_since_ms = now.monotonic_ms;
-                    op.sent = None;
+                    op.last_sent = None;
                     op.refusals = 0;
-                    op.trouble.clear();
-                    lead_elsewhere_first(op, now, cluster);
+                    op.last_error.clear();
+                    insert_leader_transfer(op, now, cluster);
                 }
-                OperatorProgress::At(_) if lead_elsewhere_first(op, now, cluster) => {}
+                OperatorProgress::At(_) if insert_leader_transfer(op, now, cluster) => {}
                 OperatorProgress::At(at) => {
                     let step = &op.plan.steps[at];
                     if now.monotonic_ms.saturating_sub(op.step_since_ms) >= progress::limit_ms(step) {
-                        let trouble = if op.trouble.is_empty() { String::new() } else { format!(": {}", op.trouble) };
+                        let trouble =
+                            if op.last_error.is_empty() { String::new() } else { format!(": {}", op.last_error) };
                         ended.push((op.id, Outcome::TimedOut(format!("{step}{trouble}"))));
                     }
                 }
@@ -168,28 +169,28 @@ impl Operators {
     }
 
     #[cfg(not(feature = "planted-bugs"))]
-    fn unsafe_step(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
+    fn unsafe_reason(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
         safety::objection(step, view, live)
     }
     #[cfg(feature = "planted-bugs")]
-    fn unsafe_step(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
-        safety::objection(step, view, live).filter(|_| !self.reckless)
+    fn unsafe_reason(&self, step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
+        safety::objection(step, view, live).filter(|_| !self.skip_safety_check)
     }
 
     /// Returns the steps that are due for the regions that `store` leads, and marks them as sent.
     pub fn steps_for(&mut self, now: ClockReading, store: StoreId, cluster: &Cluster) -> Vec<RegionStep> {
         let live = |store| cluster.is_live(now, store);
         let mut steps = Vec::new();
-        for (id, view) in self.due(now, store, cluster) {
+        for (id, view) in self.due_operators(now, store, cluster) {
             let op = &self.running[&id];
-            let (trouble, step) = match self.unsafe_step(&op.plan.steps[op.at], view, &live) {
+            let (trouble, step) = match self.unsafe_reason(&op.plan.steps[op.step_index], view, &live) {
                 Some(reason) => (Some(reason), None),
-                None => (None, describe::for_store(op, op.at, view, cluster)),
+                None => (None, describe::for_store(op, op.step_index, view, cluster)),
             };
             let Some(op) = self.running.get_mut(&id) else { continue };
-            op.trouble = trouble.unwrap_or_else(|| std::mem::take(&mut op.trouble));
+            op.last_error = trouble.unwrap_or_else(|| std::mem::take(&mut op.last_error));
             if let Some(step) = step {
-                op.sent = Some((now.monotonic_ms, view.term));
+                op.last_sent = Some((now.monotonic_ms, view.term));
                 steps.push(step);
             }
         }
@@ -197,7 +198,12 @@ impl Operators {
     }
 
     /// Returns the operators whose current step should be sent to `store` now, with their regions.
-    fn due<'a>(&self, now: ClockReading, store: StoreId, cluster: &'a Cluster) -> Vec<(OperatorId, &'a RegionView)> {
+    fn due_operators<'a>(
+        &self,
+        now: ClockReading,
+        store: StoreId,
+        cluster: &'a Cluster,
+    ) -> Vec<(OperatorId, &'a RegionView)> {
         let is_led_here = |op: &Operator| cluster.region(op.plan.region).filter(|v| v.is_led_by(store));
         let due = |op: &Operator| is_led_here(op).filter(|view| is_due(op, now, view)).map(|view| (op.id, view));
         self.running.values().filter_map(due).collect()
@@ -206,18 +212,18 @@ impl Operators {
     /// Returns whether [`Operators::steps_for`] would return any step.
     pub fn has_steps_for(&self, now: ClockReading, store: StoreId, cluster: &Cluster) -> bool {
         let live = |store| cluster.is_live(now, store);
-        self.due(now, store, cluster).into_iter().any(|(id, view)| {
+        self.due_operators(now, store, cluster).into_iter().any(|(id, view)| {
             let op = &self.running[&id];
-            self.unsafe_step(&op.plan.steps[op.at], view, &live).is_none()
-                && describe::for_store(op, op.at, view, cluster).is_some()
+            self.unsafe_reason(&op.plan.steps[op.step_index], view, &live).is_none()
+                && describe::for_store(op, op.step_index, view, cluster).is_some()
         })
     }
 
     /// Records that a store could not execute a step. With `again`, the failure is transient and does not count towards
     /// `REFUSALS_MAX`.
     pub fn step_failed(&mut self, now: ClockReading, id: OperatorId, index: usize, reason: String, again: bool) {
-        let Some(op) = self.running.get_mut(&id).filter(|op| op.at == index) else { return };
-        op.trouble.clone_from(&reason);
+        let Some(op) = self.running.get_mut(&id).filter(|op| op.step_index == index) else { return };
+        op.last_error.clone_from(&reason);
         op.refusals += u32::from(!again);
         if op.refusals >= REFUSALS_MAX {
             let step = op.plan.steps[index].to_string();
@@ -234,8 +240,8 @@ impl Operators {
 
     fn end(&mut self, now: ClockReading, id: OperatorId, outcome: Outcome) {
         let Some(operator) = self.running.remove(&id) else { return };
-        self.holders.retain(|_, holder| *holder != id);
-        *self.ended.entry((operator.plan.rule, outcome.name())).or_default() += 1;
+        self.by_region.retain(|_, holder| *holder != id);
+        *self.finished_counts.entry((operator.plan.rule, outcome.name())).or_default() += 1;
         if self.finished.len() == HISTORY {
             self.finished.pop_front();
         }
@@ -252,15 +258,15 @@ impl Operators {
     }
     /// Returns the number of operators finished under this PD, by originating checker or scheduler and by outcome.
     pub fn ended_by_rule(&self) -> &BTreeMap<(&'static str, &'static str), u64> {
-        &self.ended
+        &self.finished_counts
     }
     /// Returns the operator that is running on the region, or that merges another region into it.
     pub fn of_region(&self, region: RegionId) -> Option<&Operator> {
-        self.holders.get(&region).and_then(|id| self.running.get(id))
+        self.by_region.get(&region).and_then(|id| self.running.get(id))
     }
     /// Returns whether an operator is running on the region, or merges another region into it.
     pub fn holds(&self, region: RegionId) -> bool {
-        self.holders.contains_key(&region)
+        self.by_region.contains_key(&region)
     }
     /// Returns a running operator by id.
     pub fn get(&self, id: OperatorId) -> Option<&Operator> {
@@ -277,11 +283,11 @@ impl Operators {
 /// If an old operator is adding a learner on the same store as `plan`, `plan` reuses that learner's peer id. Returns
 /// the remaining stores on which an old operator may still add or remove a learner. The new operator must ignore such
 /// changes.
-fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
+fn adapt_to_replaced<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
     let mut loose = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
-        loose.extend(&other.loose);
-        match &other.plan.steps[other.at] {
+        loose.extend(&other.ignored_stores);
+        match &other.plan.steps[other.step_index] {
             Step::AddLearner { store, peer: other_peer } => {
                 loose.push(*store);
                 for step in &mut plan.steps {
@@ -306,8 +312,8 @@ const DETOURS_MAX: usize = 3;
 
 /// If the operator's current step would demote the region's leader, inserts a leader transfer before that step. This is
 /// needed when the leader has changed since planning. Returns whether a transfer was inserted.
-fn lead_elsewhere_first(op: &mut Operator, now: ClockReading, cluster: &Cluster) -> bool {
-    let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.at) else { return false };
+fn insert_leader_transfer(op: &mut Operator, now: ClockReading, cluster: &Cluster) -> bool {
+    let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.step_index) else { return false };
     let Some(view) = cluster.region(op.plan.region).filter(|v| !v.is_joint()) else { return false };
     let handed_over = op.plan.steps.iter().filter(|s| matches!(s, Step::TransferLeader { .. })).count();
     if !view.leader.is_some_and(|l| demote.contains(&l.store)) || handed_over >= DETOURS_MAX {
@@ -316,15 +322,15 @@ fn lead_elsewhere_first(op: &mut Operator, now: ClockReading, cluster: &Cluster)
     let live = |store| cluster.is_live(now, store);
     let fits = |p: &&proto::Peer| !demote.contains(&p.store) && view.is_caught_up(p) && safety::is_live(view, p, &live);
     let Some(to) = view.voters().find(fits).map(|p| p.store) else { return false };
-    op.plan.steps.insert(op.at, Step::TransferLeader { to });
-    (op.step_since_ms, op.sent, op.refusals) = (now.monotonic_ms, None, 0);
-    op.trouble.clear();
+    op.plan.steps.insert(op.step_index, Step::TransferLeader { to });
+    (op.step_since_ms, op.last_sent, op.refusals) = (now.monotonic_ms, None, 0);
+    op.last_error.clear();
     true
 }
 
 fn is_due(op: &Operator, now: ClockReading, view: &RegionView) -> bool {
-    op.sent.is_none_or(|(at, term)| term != view.term || now.monotonic_ms.saturating_sub(at) >= RESEND_MS)
-        && match &op.plan.steps[op.at] {
+    op.last_sent.is_none_or(|(at, term)| term != view.term || now.monotonic_ms.saturating_sub(at) >= RESEND_MS)
+        && match &op.plan.steps[op.step_index] {
             // Do not resend the step once the learner exists, because the learner then only has to catch up.
             Step::AddLearner { store, .. } => !view.is_on(*store),
             // The leader leaves a joint state by itself once it has entered it.

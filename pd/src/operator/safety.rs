@@ -9,7 +9,7 @@ use crate::cluster::RegionView;
 pub fn objection(step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
     match step {
         Step::AddLearner { store, .. } => (!live(*store)).then(|| format!("{store} is not there")),
-        Step::Joint { promote, demote } => joint(promote, demote, view, live),
+        Step::Joint { promote, demote } => unsafe_joint_reason(promote, demote, view, live),
         Step::Remove { store } => match view.region.peer_on(*store).map(|p| p.role) {
             Some(PeerRole::Learner) | None => None,
             Some(_) => Some(format!("the peer on {store} votes: it must be demoted first")),
@@ -32,7 +32,12 @@ pub fn is_live(view: &RegionView, peer: &Peer, live: &dyn Fn(StoreId) -> bool) -
     live(peer.store) && view.progress_of(peer.id).is_none_or(|p| p.active && !p.needs_snapshot)
 }
 
-fn joint(promote: &[StoreId], demote: &[StoreId], view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
+fn unsafe_joint_reason(
+    promote: &[StoreId],
+    demote: &[StoreId],
+    view: &RegionView,
+    live: &dyn Fn(StoreId) -> bool,
+) -> Option<String> {
     if let Some(leader) = view.leader.filter(|l| demote.contains(&l.store)) {
         return Some(format!("{} leads: the leadership must move first", leader.store));
     }
@@ -48,11 +53,11 @@ fn joint(promote: &[StoreId], demote: &[StoreId], view: &RegionView, live: &dyn 
     let votes = |p: &&Peer| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter);
     let after = |p: &&Peer| (votes(p) && !demote.contains(&p.store)) || promote.contains(&p.store);
     let peers = &view.region.peers;
-    below_quorum("as it is", peers.iter().filter(votes), view, live)
-        .or_else(|| below_quorum("as it would be", peers.iter().filter(after), view, live))
+    quorum_loss_reason("as it is", peers.iter().filter(votes), view, live)
+        .or_else(|| quorum_loss_reason("as it would be", peers.iter().filter(after), view, live))
 }
 
-fn below_quorum<'a>(
+fn quorum_loss_reason<'a>(
     when: &str,
     voters: impl Iterator<Item = &'a Peer>,
     view: &RegionView,

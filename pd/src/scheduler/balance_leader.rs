@@ -22,7 +22,7 @@ use crate::{
 const RULE: &str = "balance-leader";
 
 /// The regions whose leadership one store may transfer, by target store. The idlest region is last.
-type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
+type TransferCandidates<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// Plans leader transfers until the stores' leader counts are even or a limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
@@ -37,8 +37,8 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-fn transfers_of<'a>(survey: &SchedulingView<'a>, from: StoreId) -> Transfers<'a> {
-    let mut transfers = Transfers::new();
+fn transfer_candidates<'a>(survey: &SchedulingView<'a>, from: StoreId) -> TransferCandidates<'a> {
+    let mut transfers = TransferCandidates::new();
     let keeps_used = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from))
         && survey.site(from).is_some_and(|site| site.cpu != CpuLevel::Overloaded);
     for view in survey.cluster.led_by(from).filter(|view| !keeps_used || view.affinity.is_none()) {
@@ -55,7 +55,7 @@ fn transfers_of<'a>(survey: &SchedulingView<'a>, from: StoreId) -> Transfers<'a>
 }
 
 /// Returns the stores that can take part in another leader transfer, sorted by their leader count.
-fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
+fn stores_by_leader_count<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     let limit = survey.rules.limits.leaders_per_store;
     let mut sites: Vec<&StoreStats> =
         survey.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
@@ -65,17 +65,18 @@ fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
 
 fn next_plan<'a>(
     survey: &SchedulingView<'a>,
-    transfers: &mut BTreeMap<StoreId, Transfers<'a>>,
+    transfers: &mut BTreeMap<StoreId, TransferCandidates<'a>>,
     taken_regions: &BTreeSet<RegionId>,
 ) -> Option<Plan> {
-    let sites = sites(survey);
+    let sites = stores_by_leader_count(survey);
     for from in sites.iter().rev() {
         // With leader counts less than two apart, a transfer would only reverse the imbalance.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
-            let store_transfers = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
+            let store_transfers =
+                transfers.entry(from.store).or_insert_with(|| transfer_candidates(survey, from.store));
             let Some(views) = store_transfers.get(&to.store) else { continue };
             // Skip a leader transfer that the `hot_region` scheduler would undo to balance the load.
-            let stays = |load: u64| hot_region::evens_out(load, to.load + load, from.load.saturating_sub(load));
+            let stays = |load: u64| hot_region::improves_balance(load, to.load + load, from.load.saturating_sub(load));
             let goes = |v: &&&RegionView| !taken_regions.contains(&v.id()) && !stays(v.load_at(survey.now).score());
             let Some(view) = views.iter().rfind(goes) else { continue };
             let reason = format!(

@@ -26,12 +26,12 @@ const TRIES_A_ROUND: usize = 200_000;
 const TRIES_A_PAIR_MIN: usize = 16;
 
 /// The movable regions on each store.
-type Replicas<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
+type MovableRegions<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// The state of one planning round of the replica balancer.
 struct BalanceRound<'a> {
-    survey: SchedulingView<'a>,
-    replicas: Replicas<'a>,
+    cluster_view: SchedulingView<'a>,
+    replicas: MovableRegions<'a>,
     taken_regions: BTreeSet<RegionId>,
     /// The stores for whose replicas this planning round has found no target store.
     exhausted: BTreeSet<StoreId>,
@@ -39,14 +39,18 @@ struct BalanceRound<'a> {
 
 /// Plans replica moves until the stores hold similar amounts of data, or a concurrency limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (sites, mut plans) = (sites(survey), Vec::new());
+    let (sites, mut plans) = (stores_by_size(survey), Vec::new());
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
-    let replicas = replicas_of(survey, heavy.map(|site| site.store));
-    let mut balance =
-        BalanceRound { survey: survey.clone(), replicas, taken_regions: BTreeSet::new(), exhausted: BTreeSet::new() };
+    let replicas = movable_regions(survey, heavy.map(|site| site.store));
+    let mut balance = BalanceRound {
+        cluster_view: survey.clone(),
+        replicas,
+        taken_regions: BTreeSet::new(),
+        exhausted: BTreeSet::new(),
+    };
     while let Some(plan) = balance.next_move() {
-        balance.survey.count(&plan);
+        balance.cluster_view.count(&plan);
         balance.taken_regions.insert(plan.region);
         plans.push(plan);
     }
@@ -55,21 +59,22 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Returns the stores that take part in replica balancing, sorted by data size, smallest first. They are the stores
 /// that can receive replicas, and the live stores with a full disk.
-fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
+fn stores_by_size<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
     sites
 }
 
-fn replicas_of<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = StoreId>) -> Replicas<'a> {
-    let mut replicas = Replicas::from_iter(stores.map(|store| (store, Vec::new())));
+fn movable_regions<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = StoreId>) -> MovableRegions<'a> {
+    let mut replicas = MovableRegions::from_iter(stores.map(|store| (store, Vec::new())));
     if replicas.is_empty() {
         return replicas;
     }
     let mut copysets = Copysets::new(survey);
     for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
         for peer in &view.region.peers {
-            if view.affinity.is_none() || survey.site(peer.store).is_none_or(|site| !copysets.keeps(survey, view, site))
+            if view.affinity.is_none()
+                || survey.site(peer.store).is_none_or(|site| !copysets.pins_replica(survey, view, site))
             {
                 replicas.entry(peer.store).and_modify(|views| views.push(view));
             }
@@ -80,8 +85,8 @@ fn replicas_of<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = Sto
 
 impl<'a> BalanceRound<'a> {
     fn next_move(&mut self) -> Option<Plan> {
-        let survey = &self.survey;
-        let sites = sites(survey);
+        let survey = &self.cluster_view;
+        let sites = stores_by_size(survey);
         let tries = (TRIES_A_ROUND / sites.len().pow(2).max(1)).max(TRIES_A_PAIR_MIN);
         for from in sites.iter().rev().filter(|site| survey.may_leave(site.store)) {
             if self.exhausted.contains(&from.store) {
@@ -102,7 +107,7 @@ impl<'a> BalanceRound<'a> {
     /// Returns the best plan that moves a replica from store `from` to store `to`. To bound the work, it examines only
     /// `tries` of the source's replicas, and later rounds examine other ones.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
-        let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
+        let (survey, views) = (&self.cluster_view, self.replicas.get(&from.store)?);
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
         let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
         let fits = |view: &&&RegionView| {

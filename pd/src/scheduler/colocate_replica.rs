@@ -50,7 +50,7 @@ impl Copysets {
 
     /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
     /// region most. The list is empty if there is no such gateway, or if that store is unfit to lead the region.
-    fn of(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
+    fn copyset_for(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
         let eligibility = survey.eligibility(view);
         let may_lead = |site: &&StoreStats| {
@@ -73,18 +73,18 @@ impl Copysets {
 
     /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it near the
     /// SQL gateway that uses the region.
-    pub(super) fn keeps(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
-        site.weight <= self.limit(STAY_PERCENT, view) && self.of(survey, view).contains(&site.store)
+    pub(super) fn pins_replica(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
+        site.weight <= self.weight_limit(STAY_PERCENT, view) && self.copyset_for(survey, view).contains(&site.store)
     }
 
-    fn limit(&self, percent: u64, view: &RegionView) -> u64 {
+    fn weight_limit(&self, percent: u64, view: &RegionView) -> u64 {
         self.mean_weight / 100 * percent + 2 * weight(view)
     }
 
     /// Plans one replica move towards the group of stores that should hold the region (its copyset).
     fn next_move(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-        let limit = self.limit(ARRIVE_PERCENT, view);
-        let copyset = self.of(survey, view);
+        let limit = self.weight_limit(ARRIVE_PERCENT, view);
+        let copyset = self.copyset_for(survey, view);
         let gateway = survey.site(*copyset.first()?).filter(|site| site.cpu == CpuLevel::Spare)?.store;
         let to = *copyset.iter().find(|store| !view.is_on(**store))?;
         survey.site(to).filter(|site| survey.may_arrive(site) && site.weight + weight(view) <= limit)?;

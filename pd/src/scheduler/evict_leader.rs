@@ -15,7 +15,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     for view in survey.cluster.views() {
         let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
-        let Some(cause) = must_leave(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
+        let Some(cause) = eviction_reason(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
         let (from, left) = (site.store, site.leaders);
         let Some(to) = best_leader(&survey, view, &[from]) else { continue };
         let reason = format!("{from} {cause} and leads {left} regions; {to} takes this one");
@@ -28,7 +28,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-fn must_leave(site: &StoreStats) -> Option<&'static str> {
+fn eviction_reason(site: &StoreStats) -> Option<&'static str> {
     match site.state {
         StoreState::Draining => Some("drains"),
         StoreState::Removed => Some("was removed"),

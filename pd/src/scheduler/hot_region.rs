@@ -32,7 +32,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 /// Returns whether moving a leader with this `load` helps to balance two stores, whose total loads are `from` and `to`.
 /// It does if the source is busy, and `load` is between an eighth and a half of `from - to`. A smaller move would be
 /// noise, and a larger one would reverse the imbalance.
-pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
+pub(super) fn improves_balance(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
@@ -47,7 +47,7 @@ fn next_plan(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> 
         let fits = |v: &&&RegionView| {
             let load = v.load_at(survey.now).score();
             let follows = v.region.peer_on(to.store).is_some_and(|p| v.is_caught_up(&p));
-            follows && evens_out(load, from.load, to.load) && survey.may_lead(v, to.store)
+            follows && improves_balance(load, from.load, to.load) && survey.may_lead(v, to.store)
         };
         let Some(view) = views.iter().filter(fits).max_by_key(|v| (v.load_at(survey.now).score(), v.id())) else {
             continue;

@@ -13,7 +13,7 @@ use proto::{
     },
 };
 
-use super::{Failure, Service, State, stores::record_write};
+use super::{RequestError, Service, State, stores::record_write};
 use crate::{
     ClockReading,
     checker::merge_regions,
@@ -29,37 +29,37 @@ const RULE: &str = "admin";
 
 type Plans = Result<Vec<Plan>, String>;
 
-fn by_hand(view: &RegionView, steps: Vec<Step>, reason: String) -> Plans {
+fn admin_plan(view: &RegionView, steps: Vec<Step>, reason: String) -> Plans {
     Ok(vec![placement::plan(view, Kind::Admin, RULE, steps, reason)])
 }
 
 impl Service {
-    pub(super) async fn plan_for_people(
+    pub(super) async fn plan_admin_request(
         &self,
         now: ClockReading,
         request: &PlanRequest,
-    ) -> Result<PlanResponse, Failure> {
+    ) -> Result<PlanResponse, RequestError> {
         let plans = {
             let state = self.state.lock();
-            if let Some(reason) = not_yet(&state, now, request) {
-                return Err(Failure::Busy(reason));
+            if let Some(reason) = not_ready_reason(&state, now, request) {
+                return Err(RequestError::Busy(reason));
             }
             let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
             let plans = match &request.kind {
                 Some(Asked::Split(r)) => split(&survey, r),
-                Some(Asked::Merge(r)) => merge(&survey, r),
-                Some(Asked::Move(r)) => move_peer(&survey, r),
-                Some(Asked::TransferLeader(r)) => transfer(&survey, r),
+                Some(Asked::Merge(r)) => plan_merge(&survey, r),
+                Some(Asked::Move(r)) => plan_move_peer(&survey, r),
+                Some(Asked::TransferLeader(r)) => plan_transfer_leader(&survey, r),
                 None => Err("the request says nothing that this version of PD knows".into()),
             };
-            plans.map_err(Failure::Refused)?
+            plans.map_err(RequestError::Refused)?
         };
         let mut operator_ids = Vec::new();
         for mut plan in plans {
             if let Some(epoch) = request.epoch {
                 plan.epoch = Epoch::from(epoch);
             }
-            operator_ids.push(self.admit(now, plan).await?.0);
+            operator_ids.push(self.start_operator(now, plan).await?.0);
         }
         Ok(PlanResponse { operator_ids })
     }
@@ -68,14 +68,14 @@ impl Service {
         &self,
         now: ClockReading,
         request: &FindRegionRequest,
-    ) -> Result<FindRegionResponse, Failure> {
+    ) -> Result<FindRegionResponse, RequestError> {
         let state = self.state.lock();
         let view = match request.region_id {
             0 => state.cluster.region_of(&request.key),
             id => state.cluster.region(RegionId(id)),
         };
-        if view.is_none() && is_new(&state, now) {
-            return Err(Failure::Busy("PD is new, and has not heard of all regions yet".into()));
+        if view.is_none() && awaits_first_reports(&state, now) {
+            return Err(RequestError::Busy("PD is new, and has not heard of all regions yet".into()));
         }
         let operator = view.and_then(|v| state.operators.of_region(v.id())).map(|op| op.status(now));
         Ok(FindRegionResponse { region: view.map(Into::into), operator })
@@ -85,13 +85,13 @@ impl Service {
         &self,
         now: ClockReading,
         request: &StoreChangeRequest,
-    ) -> Result<StoreChangeResponse, Failure> {
+    ) -> Result<StoreChangeResponse, RequestError> {
         let id = StoreId(request.store_id);
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let new = {
             let state = self.state.lock();
             let change = StoreChange::try_from(request.change).unwrap_or(StoreChange::None);
-            changed_store(&state, now, id, change).map_err(Failure::Refused)?
+            updated_store_record(&state, now, id, change).map_err(RequestError::Refused)?
         };
         if let Some(record) = new {
             self.write(vec![record_write(&record)]).await?;
@@ -106,13 +106,13 @@ impl Service {
 }
 
 /// Returns whether some stores or regions have not yet been reported to this PD.
-fn is_new(state: &State, now: ClockReading) -> bool {
+fn awaits_first_reports(state: &State, now: ClockReading) -> bool {
     !state.cluster.has_settled(now) || !state.cluster.is_complete()
 }
 
 /// Returns why the request cannot be evaluated yet, if so: a region that it names has no leader, or has not been
 /// reported to this PD. The caller retries until its deadline.
-fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
+fn not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
     let (ids, keys) = match &request.kind {
         Some(Asked::Split(r)) => (vec![r.region_id], &r.keys[..]),
         Some(Asked::Merge(r)) => (vec![r.region_id, r.into_region_id], &[][..]),
@@ -125,7 +125,9 @@ fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<St
     let of_keys = keys.iter().map(|key| (state.cluster.region_of(key), format!("of key {}", hex(key))));
     named_regions.chain(of_keys).find_map(|(view, description)| match view {
         // A new PD cannot tell yet whether the region exists.
-        None if is_new(state, now) => Some(format!("PD is new, and has not heard of region {description} yet")),
+        None if awaits_first_reports(state, now) => {
+            Some(format!("PD is new, and has not heard of region {description} yet"))
+        }
         Some(view) if view.leader.is_none() || view.term.0 == 0 => {
             Some(format!("region {} has no leader right now", view.id().0))
         }
@@ -134,7 +136,7 @@ fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<St
 }
 
 /// Returns the store's record after `change`, or `None` if nothing changes.
-fn changed_store(
+fn updated_store_record(
     state: &State,
     now: ClockReading,
     id: StoreId,
@@ -158,7 +160,7 @@ fn changed_store(
         ));
     }
     match to {
-        StoreState::Draining => room_without(state, now, id)?,
+        StoreState::Draining => check_drain_capacity(state, now, id)?,
         StoreState::Removed => {
             if !state.cluster.has_settled(now) || !state.cluster.is_complete() {
                 return Err("PD does not know all regions yet: try again in a moment".into());
@@ -174,7 +176,7 @@ fn changed_store(
 }
 
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.
-fn room_without(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
+fn check_drain_capacity(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
     let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
     let mut left = BTreeMap::new();
     for view in state.cluster.views().filter(|v| v.is_on(id)) {
@@ -203,8 +205,12 @@ fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
     }
     if request.keys.is_empty() {
         let view = region(survey, request.region_id)?;
-        is_users(view)?;
-        return by_hand(view, vec![Step::Split { by: SplitBy::Size(2), ids: vec![] }], "split in half by hand".into());
+        check_user_region(view)?;
+        return admin_plan(
+            view,
+            vec![Step::Split { by: SplitBy::Size(2), ids: vec![] }],
+            "split in half by hand".into(),
+        );
     }
     let mut keys: Vec<Bytes> = request.keys.clone();
     keys.sort_unstable();
@@ -216,7 +222,7 @@ fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
             region(survey, request.region_id)?;
             return Err(format!("key {} lies in region {}, not {}", hex(&key), view.id().0, request.region_id));
         }
-        is_users(view)?;
+        check_user_region(view)?;
         match by_region.last_mut() {
             // The key is already a region boundary.
             _ if view.region.range.start == key => {}
@@ -232,17 +238,17 @@ fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
     Ok(by_region.into_iter().map(plan).collect())
 }
 
-fn is_users(view: &RegionView) -> Result<(), String> {
+fn check_user_region(view: &RegionView) -> Result<(), String> {
     match view.id() {
         PD_REGION => Err("region 1 is PD's: it neither splits nor merges".into()),
         _ => Ok(()),
     }
 }
 
-fn merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
+fn plan_merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
     let (source, target) = (region(survey, request.region_id)?, region(survey, request.into_region_id)?);
-    is_users(source)?;
-    is_users(target)?;
+    check_user_region(source)?;
+    check_user_region(target)?;
     let follows = |a: &RegionView, b: &RegionView| survey.cluster.right_of(a).is_some_and(|r| r.id() == b.id());
     if !follows(source, target) && !follows(target, source) {
         return Err(format!("regions {} and {} are not neighbours", source.id().0, target.id().0));
@@ -260,10 +266,10 @@ fn merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
         }
     }
     let steps = merge_regions::steps(survey, source, target).ok_or("no replica of it can lead meanwhile")?;
-    by_hand(source, steps, format!("merge into region {} by hand", target.id().0))
+    admin_plan(source, steps, format!("merge into region {} by hand", target.id().0))
 }
 
-fn move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
+fn plan_move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
     let view = region(survey, request.region_id)?;
     let (from, to) = (StoreId(request.from_store), StoreId(request.to_store));
     if from == to {
@@ -290,10 +296,10 @@ fn move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
         return Err(format!("region {} is in the middle of a membership change", view.id().0));
     }
     let steps = placement::replace(survey, view, &[to], &[from]).ok_or("no replica of it can lead meanwhile")?;
-    by_hand(view, steps, format!("move from {from} to {to} by hand"))
+    admin_plan(view, steps, format!("move from {from} to {to} by hand"))
 }
 
-fn transfer(survey: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
+fn plan_transfer_leader(survey: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
     let view = region(survey, request.region_id)?;
     let to = StoreId(request.to_store);
     survey.site(to).ok_or_else(|| format!("no store {}", to.0))?;
@@ -303,7 +309,7 @@ fn transfer(survey: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
     if !view.is_on(to) {
         return Err(format!("region {} has no peer on store {}", view.id().0, to.0));
     }
-    by_hand(view, vec![Step::TransferLeader { to }], format!("{to} shall lead, by hand"))
+    admin_plan(view, vec![Step::TransferLeader { to }], format!("{to} shall lead, by hand"))
 }
 
 fn hex(key: &[u8]) -> String {

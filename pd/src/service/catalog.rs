@@ -16,7 +16,7 @@ use proto::{
     },
 };
 
-use super::{CallOutcome, Failure, Service, State};
+use super::{CallOutcome, RequestError, Service, State};
 use crate::{
     ClockReading,
     catalog_lease::{LeaseGrant, MAX_GATEWAYS},
@@ -27,7 +27,7 @@ use crate::{
 impl State {
     /// Ends the catalog leases that a node held before it restarted. `process` is the node's new process. Returns
     /// whether any lease ended.
-    fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
+    fn end_leases_after_restart(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
         // A gateway that has no lease from this PD yet may still be using one from the previous PD. So leases from
@@ -42,7 +42,7 @@ impl State {
 
     /// Returns whether the SQL gateway on every store has acknowledged catalog `version`. Gateways that start later
     /// need no check, because they load the current catalog from storage.
-    fn is_known_everywhere(&self, version: u64) -> bool {
+    fn is_acknowledged_by_all(&self, version: u64) -> bool {
         let gateways = self.catalog.working_with(version);
         let stores = BTreeSet::from_iter(gateways.filter_map(|gateway| self.gateways.store_of(gateway)));
         self.cluster.store_ids().all(|store| stores.contains(&store))
@@ -54,30 +54,32 @@ impl Service {
         &self,
         now: ClockReading,
         request: &CatalogLeaseRequest,
-    ) -> Result<CallOutcome, Failure> {
+    ) -> Result<CallOutcome, RequestError> {
         if request.gateway_id == 0 {
-            return Err(Failure::Refused("gateway id 0 stands for the leases of an older PD".into()));
+            return Err(RequestError::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
         let at = self.allocate(now, 1).await?;
         let (granted, change, ended) = {
             let state = &mut *self.state.lock();
-            state.version.check_peer(request.max_version).map_err(Failure::Refused)?;
+            state.version.check_peer(request.max_version).map_err(RequestError::Refused)?;
             let process = Process { store: StoreId(request.store_id), boot_id: request.boot_id };
             if !state.gateways.hear(request.gateway_id, process, now.monotonic_ms) {
-                return Err(Failure::Refused("a later process runs in the place of this gateway's".into()));
+                return Err(RequestError::Refused("a later process runs in the place of this gateway's".into()));
             }
             let granted = state.catalog.renew(request.gateway_id, request.acknowledged_version, at);
             let is_next = state.catalog.published().checked_sub(1) == Some(request.acknowledged_version);
             let change = state.catalog_change.clone().filter(|_| is_next);
-            (granted, change, request.outlived && state.outlived(process, granted))
+            (granted, change, request.outlived && state.end_leases_after_restart(process, granted))
         };
         let grant = granted.ok_or_else(|| {
-            Failure::Refused(format!("{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"))
+            RequestError::Refused(format!(
+                "{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"
+            ))
         })?;
         // Wake the long-polling calls only if this request has changed something. Lease renewals are long polls
         // themselves, so otherwise they would keep waking each other.
         if grant.news || ended {
-            self.changed();
+            self.notify_change();
         }
         let change = change.map(|change| CatalogChange { at: change.at.max(at.0), ..change });
         let body = CatalogLeaseResponse { published_version: grant.published, expires_at: grant.expires_at.0, change };
@@ -92,7 +94,7 @@ impl Service {
 
     /// Lists the SQL gateways that may still hold a catalog lease. A gateway is left out only once its lease has
     /// expired by both measures: PD's timestamps, and elapsed monotonic time.
-    pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, Failure> {
+    pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, RequestError> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();
         let mut gateway_ids = state.catalog.waiting_for(u64::MAX, at);
@@ -107,10 +109,10 @@ impl Service {
         &self,
         now: ClockReading,
         request: &CatalogPublishRequest,
-    ) -> Result<CallOutcome, Failure> {
+    ) -> Result<CallOutcome, RequestError> {
         let version = request.version;
         if version == 0 {
-            return Err(Failure::Refused("catalog version 0 can't be published".into()));
+            return Err(RequestError::Refused("catalog version 0 can't be published".into()));
         }
         let at = self.allocate(now, 1).await?;
         let (is_new, waiting_for, next_end) = {
@@ -124,11 +126,11 @@ impl Service {
             (is_new, state.catalog.waiting_for(version, at), state.catalog.next_end(version, at))
         };
         if is_new {
-            self.changed();
+            self.notify_change();
         }
         let done = waiting_for.is_empty();
-        if done && !self.state.lock().is_known_everywhere(version) {
-            self.make_durable(version).await?;
+        if done && !self.state.lock().is_acknowledged_by_all(version) {
+            self.persist_catalog_version(version).await?;
         }
         let body = pd_response::Body::CatalogPublish(CatalogPublishResponse { done, waiting_for });
         let response = PdResponse { body: Some(body), ..PdResponse::default() };
@@ -139,8 +141,8 @@ impl Service {
         Ok(CallOutcome::Wait { otherwise: response, recheck_ms })
     }
 
-    async fn make_durable(&self, version: u64) -> Result<(), Failure> {
-        let _writer = self.writer.lock().await;
+    async fn persist_catalog_version(&self, version: u64) -> Result<(), RequestError> {
+        let _writer = self.write_lock.lock().await;
         if self.state.lock().durable_catalog >= version {
             return Ok(());
         }

@@ -21,20 +21,20 @@ impl Service {
             Some(reason) => (reason, vec![], None),
             None => {
                 self.note_recoveries(&request.recovery_plans).await?;
-                self.follow_record(&request).await?;
+                self.update_store_record(&request).await?;
                 self.activate_version().await?;
                 let stale = request.stale.clone();
-                let safe_point = self.safe_point_reported(now, store, request.safe_point.as_ref());
-                self.observe(now, request);
+                let safe_point = self.on_gc_report(now, store, request.safe_point.as_ref());
+                self.apply_heartbeat(now, request);
                 self.permit_replacement(now, store).await?;
                 (String::new(), stale, Some(safe_point))
             }
         };
         self.meta.confirm().await?;
         let is_admitted = refusal.is_empty();
-        let steps = if is_admitted { self.steps_for(now, store) } else { vec![] };
+        let steps = if is_admitted { self.due_steps(now, store) } else { vec![] };
         let state = self.state.lock();
-        let gone = stale.iter().filter_map(|replica| without(&state.cluster, replica)).collect();
+        let gone = stale.iter().filter_map(|replica| region_if_replica_removed(&state.cluster, replica)).collect();
         // Until its first report, a new PD knows only the region's initial peers. Nodes must not search for PD there.
         let pd_region = state.cluster.region(PD_REGION).filter(|view| view.term > proto::Term(0));
         Ok(HeartbeatResponse {
@@ -70,7 +70,7 @@ impl Service {
             return Ok(None);
         }
         self.meta.confirm().await?;
-        let steps = if refusal.is_empty() { self.steps_for(now, store) } else { vec![] };
+        let steps = if refusal.is_empty() { self.due_steps(now, store) } else { vec![] };
         Ok(Some(HeartbeatResponse {
             pd_term: self.settings.term.0,
             refusal,
@@ -126,7 +126,7 @@ impl Service {
     }
 
     /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
-    async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
+    async fn update_store_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
         let moved = |store: &Store| {
             // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
@@ -149,7 +149,7 @@ impl Service {
         if check_store().is_none() {
             return Ok(());
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
         tracing::info!(store = new.id, address = new.address, "a store's record changed");
@@ -167,7 +167,7 @@ impl Service {
         if check_store().is_none() {
             return Ok(());
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
         tracing::warn!(store = new.id, "a damaged store may be replaced");
@@ -175,7 +175,7 @@ impl Service {
         Ok(())
     }
 
-    fn observe(&self, now: ClockReading, request: HeartbeatRequest) {
+    fn apply_heartbeat(&self, now: ClockReading, request: HeartbeatRequest) {
         let mut state = self.state.lock();
         let Some(status) = &request.store else { return };
         let store = StoreId(status.store.as_ref().map_or(0, |s| s.id));
@@ -199,14 +199,14 @@ impl Service {
         let ended = operators.advance(now, cluster);
         drop(state);
         if ended > 0 {
-            self.changed();
+            self.notify_change();
         }
     }
 }
 
 /// Returns the region's current metadata if `replica` has been removed from it, that is, if the leader has reported a
 /// newer membership without that replica.
-fn without(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Region> {
+fn region_if_replica_removed(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Region> {
     let conf_ver = replica.epoch.map_or(0, |e| e.conf_ver);
     let view = cluster.region(RegionId(replica.region_id))?;
     let newer = view.term.0 > 0 && view.epoch().conf_ver > conf_ver;

@@ -12,7 +12,7 @@ use proto::{
     },
 };
 
-use super::{Failure, Service, State};
+use super::{RequestError, Service, State};
 use crate::{
     ClockReading, MetaError,
     ids::Sequence,
@@ -62,7 +62,7 @@ impl Service {
             let mut plans = planner::plan(&SchedulingView::new(cluster, operators, rules, now));
             #[cfg(feature = "planted-bugs")]
             if self.settings.planted == Some(crate::Planted::RemovalBelowQuorum) {
-                operators.reckless = true;
+                operators.skip_safety_check = true;
                 plans.splice(0..0, crate::operator::safety::removals_below_quorum(now, cluster));
             }
             *at_rest = (idle && plans.is_empty()).then_some((now.monotonic_ms, sight));
@@ -70,11 +70,13 @@ impl Service {
             plans
         };
         for plan in plans {
-            match self.admit(now, plan).await {
+            match self.start_operator(now, plan).await {
                 Ok(_) => {}
-                Err(Failure::Meta(error)) => return Err(error),
+                Err(RequestError::Meta(error)) => return Err(error),
                 // The plan became invalid while its ids were being persisted.
-                Err(Failure::Refused(reason) | Failure::Busy(reason)) => tracing::debug!(reason, "a plan was dropped"),
+                Err(RequestError::Refused(reason) | RequestError::Busy(reason)) => {
+                    tracing::debug!(reason, "a plan was dropped")
+                }
             }
         }
         Ok(())
@@ -82,8 +84,8 @@ impl Service {
 
     /// Starts an operator for `plan`, after allocating and persisting the ids for its new peers and regions. Fails if
     /// the plan is refused.
-    pub(super) async fn admit(&self, now: ClockReading, mut plan: Plan) -> Result<OperatorId, Failure> {
-        let refused = |e: crate::operator::PlanRejection| Failure::Refused(e.to_string());
+    pub(super) async fn start_operator(&self, now: ClockReading, mut plan: Plan) -> Result<OperatorId, RequestError> {
+        let refused = |e: crate::operator::PlanRejection| RequestError::Refused(e.to_string());
         let peers = {
             let state = self.state.lock();
             state.operators.objection(now, &plan, &state.cluster).map_err(refused)?;
@@ -91,7 +93,7 @@ impl Service {
         };
         let count = plan.wants_ids(peers);
         if count > 0 {
-            let _writer = self.writer.lock().await;
+            let _writer = self.write_lock.lock().await;
             let first = self.take_ids(Sequence::Cluster, count, Vec::new()).await?;
             plan.give_ids(first, peers);
         }
@@ -107,12 +109,12 @@ impl Service {
             reason = plan.reason,
             "PD plans a change of a region"
         );
-        self.changed();
+        self.notify_change();
         Ok(id)
     }
 
     /// Returns the steps that the store should execute now. The caller must have confirmed PD's leadership.
-    pub(super) fn steps_for(&self, now: ClockReading, store: StoreId) -> Vec<RegionStep> {
+    pub(super) fn due_steps(&self, now: ClockReading, store: StoreId) -> Vec<RegionStep> {
         let mut state = self.state.lock();
         let State { cluster, operators, .. } = &mut *state;
         operators.steps_for(now, store, cluster)
@@ -137,17 +139,17 @@ impl Service {
         &self,
         now: ClockReading,
         request: &CancelOperatorRequest,
-    ) -> Result<CancelOperatorResponse, Failure> {
+    ) -> Result<CancelOperatorResponse, RequestError> {
         let id = OperatorId(request.id);
         let mut state = self.state.lock();
         // Cancelling is idempotent: an operator that has already ended is just reported.
         state.operators.cancel(now, id, "a person cancelled it");
         let ended = state.operators.ended(id).map(|f| f.status(now));
-        let operator = ended.ok_or_else(|| Failure::Refused(format!("no operator {}", request.id)))?;
+        let operator = ended.ok_or_else(|| RequestError::Refused(format!("no operator {}", request.id)))?;
         Ok(CancelOperatorResponse { operator: Some(operator) })
     }
 
-    pub(super) async fn schedulers(&self, request: &SchedulersRequest) -> Result<SchedulersResponse, Failure> {
+    pub(super) async fn schedulers(&self, request: &SchedulersRequest) -> Result<SchedulersResponse, RequestError> {
         if !request.name.is_empty() {
             self.switch_scheduler(request).await?;
         }
@@ -160,12 +162,16 @@ impl Service {
         Ok(SchedulersResponse { schedulers: SCHEDULERS.iter().map(status).collect() })
     }
 
-    async fn switch_scheduler(&self, request: &SchedulersRequest) -> Result<(), Failure> {
+    async fn switch_scheduler(&self, request: &SchedulersRequest) -> Result<(), RequestError> {
         if !SCHEDULERS.iter().any(|s| s.name == request.name) {
             let names: Vec<_> = SCHEDULERS.iter().map(|s| s.name).collect();
-            return Err(Failure::Refused(format!("no scheduler {:?}; there are {}", request.name, names.join(", "))));
+            return Err(RequestError::Refused(format!(
+                "no scheduler {:?}; there are {}",
+                request.name,
+                names.join(", ")
+            )));
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let mut disabled = self.state.lock().rules.disabled.clone();
         let news = if request.enabled { disabled.remove(&request.name) } else { disabled.insert(request.name.clone()) };
         if news {

@@ -9,7 +9,7 @@ use proto::{
     wire::{self, SetPlacementRulesResponse},
 };
 
-use super::{Failure, Service};
+use super::{RequestError, Service};
 use crate::{MetaError, keys, placement_rules::PlacementRules};
 
 /// Reads the placement rules from PD's durable records.
@@ -27,12 +27,12 @@ impl Service {
     pub(super) async fn set_placement_rules(
         &self,
         message: &wire::PlacementRules,
-    ) -> Result<SetPlacementRulesResponse, Failure> {
+    ) -> Result<SetPlacementRulesResponse, RequestError> {
         if message.encoded_len() > RULES_BYTES_MAX {
-            return Err(Failure::Refused(format!("the placement rules are larger than {RULES_BYTES_MAX} bytes")));
+            return Err(RequestError::Refused(format!("the placement rules are larger than {RULES_BYTES_MAX} bytes")));
         }
-        let rules = PlacementRules::try_from(message).map_err(|error| Failure::Refused(error.to_string()))?;
-        let _writer = self.writer.lock().await;
+        let rules = PlacementRules::try_from(message).map_err(|error| RequestError::Refused(error.to_string()))?;
+        let _writer = self.write_lock.lock().await;
         if self.state.lock().cluster.placement_rules().catalog_version < rules.catalog_version {
             self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;
             self.state.lock().cluster.set_placement_rules(rules);

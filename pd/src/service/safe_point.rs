@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::{StoreId, version::Feature, wire};
 
-use super::{Failure, Service, number};
+use super::{RequestError, Service, load_u64};
 use crate::{
     ClockReading, GcRules, MetaError, SafePoint, keys,
     safe_point::{Report, SafePointGrant},
@@ -20,7 +20,7 @@ pub(super) fn load(
     rules: GcRules,
     now: ClockReading,
 ) -> Result<SafePoint, MetaError> {
-    let chosen = proto::Timestamp(number(durable, keys::safe_point())?.unwrap_or(0));
+    let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
     let (mut state, key) = (SafePoint::restore(rules, chosen, now.monotonic_ms), keys::service_safe_points());
     let stored = durable.get(&key).cloned().unwrap_or_default();
     state.services = Message::decode(stored).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
@@ -33,7 +33,7 @@ impl Service {
         if plans.is_empty() {
             return Ok(());
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let before = self.state.lock().safe_point.services.clone();
         let start = proto::Timestamp(self.oracle.lock().tso.last().0 + 1);
         let Some(after) = service_safe_points::with_recoveries(&before, plans, start) else { return Ok(()) };
@@ -47,9 +47,9 @@ impl Service {
     pub(super) async fn service_safe_points(
         &self,
         request: &wire::ServiceSafePointsRequest,
-    ) -> Result<wire::ServiceSafePointsResponse, Failure> {
+    ) -> Result<wire::ServiceSafePointsResponse, RequestError> {
         // The lock also keeps the GC safe point from advancing between the check of a claim and its write.
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let (before, safe_point, version) = {
             let state = self.state.lock();
             (state.safe_point.services.clone(), state.safe_point.now().refuse_below, state.version)
@@ -62,7 +62,7 @@ impl Service {
         };
         if !version.allows(Feature::LogicalReplication) {
             let since = Feature::LogicalReplication.since();
-            return Err(Failure::Refused(format!("service safe points need cluster version {since}")));
+            return Err(RequestError::Refused(format!("service safe points need cluster version {since}")));
         }
         let obstacle = match service_safe_points::changed(&before, change, now, safe_point) {
             Ok(after) if after == before => None,
@@ -72,14 +72,14 @@ impl Service {
                 None
             }
             Err(Refusal::Obstacle(ts)) => Some(ts.0),
-            Err(Refusal::Limit(limit)) => return Err(Failure::Refused(limit)),
+            Err(Refusal::Limit(limit)) => return Err(RequestError::Refused(limit)),
         };
         Ok(wire::ServiceSafePointsResponse { obstacle, ..Default::default() })
     }
 
     /// Records a node's GC report, and returns the safe points to send to that node. The caller must confirm PD's
     /// leadership afterwards ([`crate::MetaStore::confirm`]), because a deposed PD's result may be outdated.
-    pub(super) fn safe_point_reported(
+    pub(super) fn on_gc_report(
         &self,
         now: ClockReading,
         store: StoreId,
@@ -107,7 +107,7 @@ impl Service {
     /// Chooses and persists the next safe point when it is due; call it about once a second. If it returns `Some`, the
     /// caller must resolve the locks of all older transactions and then call [`Service::locks_cleared`].
     pub async fn next_safe_point(&self, now: ClockReading) -> Result<Option<proto::Timestamp>, MetaError> {
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let next = {
             let state = self.state.lock();
             let stores = state.cluster.member_ids();

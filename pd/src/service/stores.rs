@@ -9,7 +9,7 @@ use proto::{
     wire::{self, RegisterStoreRequest, RegisterStoreResponse},
 };
 
-use super::{Failure, Service};
+use super::{RequestError, Service};
 use crate::{ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
 
 /// The maximum number of stores that can register. It is far above any real cluster, and only stops a faulty client
@@ -20,7 +20,7 @@ const UUID_LEN: usize = 16;
 
 /// Returns the stores that are registered in PD's persisted state. In a new cluster there are none yet, so it registers
 /// the initial stores `founders`.
-pub(super) async fn load_or_found(
+pub(super) async fn load_or_bootstrap(
     meta: &dyn MetaStore,
     durable: &BTreeMap<Bytes, Bytes>,
     founders: &[wire::Store],
@@ -48,14 +48,16 @@ impl Service {
         &self,
         now: ClockReading,
         request: &RegisterStoreRequest,
-    ) -> Result<RegisterStoreResponse, Failure> {
+    ) -> Result<RegisterStoreResponse, RequestError> {
         let requested_store = request.store.clone().unwrap_or_default();
         if requested_store.uuid.len() != UUID_LEN || requested_store.address.is_empty() {
-            return Err(Failure::Refused(format!("a store registers with a UUID of {UUID_LEN} bytes and its address")));
+            return Err(RequestError::Refused(format!(
+                "a store registers with a UUID of {UUID_LEN} bytes and its address"
+            )));
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         let version = self.state.lock().version;
-        requested_store.reported_build().check(version).map_err(Failure::Refused)?;
+        requested_store.reported_build().check(version).map_err(RequestError::Refused)?;
         let known_id = self.state.lock().cluster.store_with_uuid(&requested_store.uuid).map(|s| s.id);
         let id = match known_id {
             Some(id) => id,
@@ -76,10 +78,10 @@ impl Service {
         now: ClockReading,
         requested_store: wire::Store,
         predecessors: &[u64],
-    ) -> Result<u64, Failure> {
-        let evicted = self.evicted_by(now, &requested_store.address, predecessors)?;
+    ) -> Result<u64, RequestError> {
+        let evicted = self.stores_to_evict(now, &requested_store.address, predecessors)?;
         let allocated = self.state.lock().ids.take(Sequence::Cluster, 1);
-        let (id, next) = allocated.ok_or(Failure::Refused("the ids are used up".into()))?;
+        let (id, next) = allocated.ok_or(RequestError::Refused("the ids are used up".into()))?;
         let record = wire::Store { id, state: wire::StoreState::Up as i32, ..requested_store };
         tracing::info!(store = id, address = record.address, "a new store joins");
         let records: Vec<_> = evicted.into_iter().chain([record]).collect();
@@ -95,10 +97,15 @@ impl Service {
     /// stores at that address, with the address cleared. Fails if such a store is still sending heartbeats.
     ///
     /// The new store's `predecessors` are known to have stopped. They are returned too, marked as down.
-    fn evicted_by(&self, now: ClockReading, address: &str, predecessors: &[u64]) -> Result<Vec<wire::Store>, Failure> {
+    fn stores_to_evict(
+        &self,
+        now: ClockReading,
+        address: &str,
+        predecessors: &[u64],
+    ) -> Result<Vec<wire::Store>, RequestError> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {
-            return Err(Failure::Refused(format!("the cluster has {MAX_STORES} stores already")));
+            return Err(RequestError::Refused(format!("the cluster has {MAX_STORES} stores already")));
         }
         let mut evicted = Vec::new();
         let replaced = predecessors.iter().filter_map(|id| state.cluster.store(StoreId(*id)));
@@ -109,7 +116,7 @@ impl Service {
         let others = state.cluster.stores_at(now, address).filter(|(store, _)| !predecessors.contains(&store.id));
         for (store, silent_ms) in others {
             if silent_ms <= DISCONNECTED_AFTER_MS {
-                return Err(Failure::Busy(format!(
+                return Err(RequestError::Busy(format!(
                     "the address {address}: store {} was heard of there {silent_ms} ms ago, a new store may have it \
                      after {DISCONNECTED_AFTER_MS} ms",
                     store.id

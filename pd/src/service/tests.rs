@@ -415,7 +415,7 @@ async fn a_recovery_that_a_store_reports_begins_one_durable_timeline() {
     let region = Arc::new(Region1::default());
     let pd = lead(&region, 5, now(0)).await;
     report_all(&pd, now(0)).await;
-    assert!(pd.timestamps(now(0), 1).await.is_ok());
+    assert!(pd.issue_timestamps(now(0), 1).await.is_ok());
     let issued = pd.oracle.lock().tso.last();
     pd.heartbeat(now(0), HeartbeatRequest { recovery_plans: vec![9], ..beat(1, now(0)) }).await.expect("leads");
     assert_eq!(timeline_start(&pd), issued.0 + 1);
@@ -434,7 +434,7 @@ async fn a_new_pd_does_not_pass_the_initial_peers_of_its_region_on() {
 async fn timestamps_do_not_wait_for_the_picture() {
     let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
     report_all(&pd, now(0)).await;
-    assert!(pd.timestamps(now(0), 1).await.is_ok(), "the window is extended");
+    assert!(pd.issue_timestamps(now(0), 1).await.is_ok(), "the window is extended");
     let _planning = pd.state.lock();
     assert!(pd.try_timestamps(now(1), 1).is_some());
 }

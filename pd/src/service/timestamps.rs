@@ -3,7 +3,7 @@
 
 use proto::{Timestamp, wire::TimestampResponse};
 
-use super::{Failure, Service};
+use super::{RequestError, Service};
 use crate::{
     ClockReading, MetaError, Tso,
     cluster::StoreClocks,
@@ -37,9 +37,15 @@ impl Service {
         self.meta.holds_lease().then_some(last)
     }
 
-    pub(super) async fn timestamps(&self, now: ClockReading, count: u32) -> Result<TimestampResponse, Failure> {
+    pub(super) async fn issue_timestamps(
+        &self,
+        now: ClockReading,
+        count: u32,
+    ) -> Result<TimestampResponse, RequestError> {
         if !(1..=MAX_COUNT).contains(&count) {
-            return Err(Failure::Refused(format!("{count} timestamps were asked for, 1 to {MAX_COUNT} are given")));
+            return Err(RequestError::Refused(format!(
+                "{count} timestamps were asked for, 1 to {MAX_COUNT} are given"
+            )));
         }
         let last = self.allocate(now, count).await?;
         Ok(TimestampResponse { last: last.0, count })
@@ -47,7 +53,7 @@ impl Service {
 
     /// Allocates `count` timestamps and returns the last. If they exceed the persisted upper bound of timestamps, it
     /// raises that bound first. The caller must confirm PD's leadership before it uses them.
-    pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, Failure> {
+    pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, RequestError> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {
                 Ok(last) => return Ok(last),
@@ -57,9 +63,9 @@ impl Service {
                 TsoUnavailable::ClocksUnknown => {
                     let description =
                         "the queue of timestamps (a majority of the stores has not reported its clock yet)";
-                    return Err(Failure::Busy(description.into()));
+                    return Err(RequestError::Busy(description.into()));
                 }
-                TsoUnavailable::Extend(bound_ms) => self.extend(bound_ms).await?,
+                TsoUnavailable::Extend(bound_ms) => self.extend_tso_window(bound_ms).await?,
             }
         }
     }
@@ -72,13 +78,13 @@ impl Service {
             tso.refresh(now.wall_ms, clocks.witness(now))
         };
         match new_limit {
-            Some(bound_ms) => self.extend(bound_ms).await,
+            Some(bound_ms) => self.extend_tso_window(bound_ms).await,
             None => Ok(()),
         }
     }
 
-    async fn extend(&self, bound_ms: u64) -> Result<(), MetaError> {
-        let _writer = self.writer.lock().await;
+    async fn extend_tso_window(&self, bound_ms: u64) -> Result<(), MetaError> {
+        let _writer = self.write_lock.lock().await;
         if self.oracle.lock().tso.bound_ms() >= bound_ms {
             return Ok(());
         }

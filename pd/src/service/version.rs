@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::wire::ClusterVersion;
 
-use super::{Failure, Service};
+use super::{RequestError, Service};
 use crate::{ClockReading, MetaError, keys, upgrade};
 
 /// Returns the persisted cluster version, or `founded` (the version at cluster creation) if no upgrade has changed it.
@@ -19,15 +19,15 @@ pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<Clu
 impl Service {
     /// Starts to finalize a rolling upgrade: raises the target cluster version to the highest that all stores support,
     /// and returns the result. Idempotent.
-    pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Result<ClusterVersion, Failure> {
-        let _writer = self.writer.lock().await;
+    pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Result<ClusterVersion, RequestError> {
+        let _writer = self.write_lock.lock().await;
         let (before, raised) = {
             let state = self.state.lock();
             let is_reported = |id| state.cluster.is_live(now, id);
             if !state.cluster.has_settled(now) && !state.cluster.member_ids().into_iter().all(is_reported) {
-                return Err(Failure::Busy("a new PD, which waits for the reports of the stores".to_owned()));
+                return Err(RequestError::Busy("a new PD, which waits for the reports of the stores".to_owned()));
             }
-            (state.version, upgrade::raise_target(state.version, &state.cluster, now).map_err(Failure::Refused)?)
+            (state.version, upgrade::raise_target(state.version, &state.cluster, now).map_err(RequestError::Refused)?)
         };
         if raised != before {
             self.set_version(raised).await?;
@@ -44,7 +44,7 @@ impl Service {
         if activated().is_none() {
             return Ok(());
         }
-        let _writer = self.writer.lock().await;
+        let _writer = self.write_lock.lock().await;
         match activated() {
             Some(version) => self.set_version(version).await,
             None => Ok(()),

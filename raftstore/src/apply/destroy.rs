@@ -18,16 +18,16 @@ pub(crate) fn tombstone_writes(region: RegionId, tombstone: Tombstone) -> [Write
 }
 
 /// Returns the writes that delete a replica's data and metadata and leave a tombstone. They are idempotent.
-pub(crate) fn destruction(region: &Region, tombstone: Tombstone) -> Vec<WriteOp> {
+pub(crate) fn destroy_replica_ops(region: &Region, tombstone: Tombstone) -> Vec<WriteOp> {
     let mut ops = tombstone_writes(region.id, tombstone).to_vec();
     if !region.range.is_empty() {
-        ops.extend(clearing(region));
+        ops.extend(clear_range_ops(region));
     }
     ops
 }
 
 /// Returns the writes that delete all data and locks in the region's range.
-pub(super) fn clearing(region: &Region) -> [WriteOp; 2] {
+pub(super) fn clear_range_ops(region: &Region) -> [WriteOp; 2] {
     let (start, end) = (&region.range.start, &region.range.end);
     [Cf::Data, Cf::Lock].map(|cf| WriteOp::DeleteRange(cf, start.clone(), end.clone()))
 }

@@ -19,17 +19,17 @@ impl ApplyBatch<'_> {
         previous: Option<Position>,
         first_op: usize,
     ) -> Result<(), EngineError> {
-        if self.files.is_empty() {
+        if self.ingest_files.is_empty() {
             return Ok(());
         }
         let new_ops = self.ops.split_off(first_op);
         if let Some(position) = previous {
-            self.note_applied(region, position);
+            self.write_apply_state(region, position);
         }
-        self.write_so_far()?;
+        self.flush()?;
         self.engine.sync()?;
         self.ops = new_ops;
-        for (cf, ingest) in self.files.drain(..) {
+        for (cf, ingest) in self.ingest_files.drain(..) {
             self.engine.ingest_file(cf, ingest.file.clone())?;
             self.engine.observer().ingested(&ingest.range());
         }

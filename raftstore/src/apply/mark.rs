@@ -16,27 +16,27 @@ use crate::{
 impl Applier {
     /// Returns the engine snapshots taken for replica comparison since the last call, to be hashed.
     pub fn take_marked(&self) -> Vec<HashTask> {
-        std::mem::take(&mut *self.marked.lock())
+        std::mem::take(&mut *self.hash_tasks.lock())
     }
 }
 
 impl ApplyBatch<'_> {
     /// Takes the engine snapshots that will be hashed for the consistency checks requested by the log entry at
     /// `position`. Call it after that entry is completely applied.
-    pub(super) fn views(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
-        if self.marks.is_empty() {
+    pub(super) fn take_hash_snapshots(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
+        if self.check_ids.is_empty() {
             return Ok(());
         }
         if !self.marks_early {
-            self.note_applied(region, position);
-            self.write_so_far()?;
+            self.write_apply_state(region, position);
+            self.flush()?;
         }
         let snapshot = self.engine.snapshot();
-        for id in std::mem::take(&mut self.marks) {
+        for id in std::mem::take(&mut self.check_ids) {
             // Limit the number of engine snapshots that wait to be hashed. Nothing collects them while the log is
             // replayed at startup, so they would pile up.
-            if self.marked.len() < WAITING_AT_MOST {
-                self.marked.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
+            if self.hash_tasks.len() < WAITING_AT_MOST {
+                self.hash_tasks.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }
         }
         Ok(())

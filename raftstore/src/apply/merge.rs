@@ -26,13 +26,13 @@ impl ApplyBatch<'_> {
     ) -> Result<RegionChangeResult, EngineError> {
         let into = prepare.into.ok_or_else(|| corrupt(region, position, "a merge without a target"))?;
         let into = Region::try_from(into).map_err(|e| corrupt(region, position, e))?;
-        if let Err(message) = merge::check(region, &into) {
+        if let Err(message) = merge::check_mergeable(region, &into) {
             return Ok(Err(RegionError { kind: None, message }));
         }
-        let record = self.merges(region)?;
+        let record = self.read_merge_state(region)?;
         let prepared = Some(Box::new(PreparedMerge { into: into.clone(), at: position }));
-        self.remember(region, MergeState { prepared, ..record });
-        let now = Arc::new(merge::next_version(region));
+        self.write_merge_state(region, MergeState { prepared, ..record });
+        let now = Arc::new(merge::with_next_version(region));
         self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, into = into.id.0, "prepared to be merged");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Prepared { into } }))
@@ -44,12 +44,12 @@ impl ApplyBatch<'_> {
         region: &mut Arc<Region>,
         position: Position,
     ) -> Result<RegionChangeResult, EngineError> {
-        let record = self.merges(region)?;
+        let record = self.read_merge_state(region)?;
         if record.prepared.is_none() {
             return Err(corrupt(region, position, "a merge is rolled back that was not prepared"));
         }
-        self.remember(region, MergeState { prepared: None, ..record });
-        let now = Arc::new(merge::next_version(region));
+        self.write_merge_state(region, MergeState { prepared: None, ..record });
+        let now = Arc::new(merge::with_next_version(region));
         self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge is rolled back");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::RolledBack }))
@@ -57,7 +57,7 @@ impl ApplyBatch<'_> {
 
     /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
     pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
-        let now = Arc::new(merge::next_version(region));
+        let now = Arc::new(merge::with_next_version(region));
         self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge into it is abandoned");
         Ok(RegionChange::Merge { region: now, step: MergeStep::Abandoned })
@@ -74,17 +74,17 @@ impl ApplyBatch<'_> {
         let source = Region::try_from(source).map_err(|e| corrupt(region, position, e))?;
         let prepared = Position { index: LogIndex(commit.index), term: Term(commit.term) };
         self.check_source(region, position, &source, prepared)?;
-        let now =
-            merge::union(region, &source).ok_or_else(|| corrupt(region, position, "a merge with no neighbour"))?;
+        let now = merge::merged_region(region, &source)
+            .ok_or_else(|| corrupt(region, position, "a merge with no neighbour"))?;
         let now = Arc::new(now);
         let peer = source.peer_on(self.store).ok_or_else(|| corrupt(region, position, "the source was never here"))?;
         let merged = Some((now.id, now.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));
-        self.ahead.remove(&source.id);
-        self.absorbed.insert(source.id);
-        let record = self.merges(region)?;
-        self.remember(region, MergeState { absorbed: position, ..record });
+        self.pending_regions.remove(&source.id);
+        self.merged_sources.insert(source.id);
+        let record = self.read_merge_state(region)?;
+        self.write_merge_state(region, MergeState { absorbed: position, ..record });
         self.set_region(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, source = source.id.0, "merged");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Absorbed { source: source.id } }))
@@ -100,14 +100,14 @@ impl ApplyBatch<'_> {
     ) -> Result<(), EngineError> {
         let wrong =
             |description: &str| corrupt(region, position, format!("it takes over {}, {description}", source.id));
-        let here = self.stored(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
+        let here = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
         let here = keys::decode_region(&here).map_err(|e| wrong(&e.to_string()))?;
         if here != *source {
             return Err(wrong(&format!("which is of epoch {} here, not of {}", here.epoch, source.epoch)));
         }
-        let apply = self.stored(keys::apply_key(source.id))?.ok_or_else(|| wrong("which has no apply state"))?;
+        let apply = self.read_meta(keys::apply_key(source.id))?.ok_or_else(|| wrong("which has no apply state"))?;
         let apply = keys::decode_apply(&apply).map_err(|e| wrong(&e.to_string()))?;
-        let record = self.merges(source)?.prepared;
+        let record = self.read_merge_state(source)?.prepared;
         let fits = record.is_some_and(|p| p.at == prepared && (p.into.id, p.into.epoch) == (region.id, region.epoch));
         match apply.applied.index >= prepared.index && fits {
             true => Ok(()),
@@ -115,13 +115,13 @@ impl ApplyBatch<'_> {
         }
     }
 
-    fn merges(&mut self, region: &Region) -> Result<MergeState, EngineError> {
-        let value = self.stored(keys::merges_key(region.id))?;
+    fn read_merge_state(&mut self, region: &Region) -> Result<MergeState, EngineError> {
+        let value = self.read_meta(keys::merges_key(region.id))?;
         let record = value.map(|v| keys::decode_merges(&v)).transpose();
         Ok(record.map_err(|e| EngineError::Corrupt(e.to_string()))?.unwrap_or_default())
     }
 
-    fn remember(&mut self, region: &Region, record: MergeState) {
+    fn write_merge_state(&mut self, region: &Region, record: MergeState) {
         let key = keys::merges_key(region.id);
         self.ops.push(match record.is_empty() {
             true => WriteOp::Delete(Cf::Meta, key),
@@ -130,7 +130,7 @@ impl ApplyBatch<'_> {
     }
 
     /// Reads a record of the `meta` column family, including the changes of this apply batch that are not written yet.
-    fn stored(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
-        self.value(&(Cf::Meta, key))
+    fn read_meta(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
+        self.read_value(&(Cf::Meta, key))
     }
 }

@@ -43,7 +43,7 @@ use crate::{
     verify::HashTask,
 };
 
-pub(crate) use destroy::{destruction, tombstone_writes};
+pub(crate) use destroy::{destroy_replica_ops, tombstone_writes};
 
 /// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
 /// because `StoreCore` keeps sending tasks with the old metadata until it has processed the result.
@@ -53,13 +53,13 @@ type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 pub struct Applier {
     engine: Arc<dyn Engine>,
     store: StoreId,
-    ahead: Mutex<PendingRegionStates>,
+    pending_regions: Mutex<PendingRegionStates>,
     /// The engine snapshots taken for replica comparison that have not been collected for hashing yet.
-    marked: Mutex<Vec<HashTask>>,
+    hash_tasks: Mutex<Vec<HashTask>>,
     /// The regions that were merged into a neighbour on this store. Apply tasks that still arrive for them are ignored.
     /// The set is never pruned, because it grows by only one id per merge.
-    absorbed: Mutex<BTreeSet<RegionId>>,
-    torn: bool,
+    merged_sources: Mutex<BTreeSet<RegionId>>,
+    planted_torn_apply: bool,
     trusts_any_epoch: bool,
     syncs_births: bool,
     marks_early: bool,
@@ -71,25 +71,25 @@ impl Applier {
         Applier {
             engine,
             store: config.store,
-            ahead: Mutex::default(),
-            marked: Mutex::default(),
-            absorbed: Mutex::default(),
-            torn: config.has(Planted::TornApply),
-            trusts_any_epoch: config.has(Planted::StaleEpoch),
-            syncs_births: !config.has(Planted::SplitUnsynced),
-            marks_early: config.has(Planted::EarlyChecksum),
+            pending_regions: Mutex::default(),
+            hash_tasks: Mutex::default(),
+            merged_sources: Mutex::default(),
+            planted_torn_apply: config.has_planted_bug(Planted::TornApply),
+            trusts_any_epoch: config.has_planted_bug(Planted::StaleEpoch),
+            syncs_births: !config.has_planted_bug(Planted::SplitUnsynced),
+            marks_early: config.has_planted_bug(Planted::EarlyChecksum),
         }
     }
 
     /// Applies tasks in one batch. An error means that the store must stop.
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
-        let mut ahead = self.ahead.lock();
-        let mut absorbed = self.absorbed.lock();
+        let mut ahead = self.pending_regions.lock();
+        let mut absorbed = self.merged_sources.lock();
         let mut round = ApplyBatch::new(self, &mut ahead, &mut absorbed);
-        let applied = tasks.into_iter().map(|task| round.task(task)).collect::<Result<Vec<_>, _>>()?;
-        let (ops, marked) = (round.ops, round.marked);
+        let applied = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
+        let (ops, marked) = (round.ops, round.hash_tasks);
         let mut batch = WriteBatch { ops };
-        if self.torn {
+        if self.planted_torn_apply {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));
             let (state, data) = batch.ops.into_iter().partition(is_state);
             self.engine.write(WriteBatch { ops: state })?;
@@ -97,7 +97,7 @@ impl Applier {
         }
         self.engine.write(batch)?;
         if !marked.is_empty() {
-            self.marked.lock().extend(marked);
+            self.hash_tasks.lock().extend(marked);
         }
         // Destroying a replica and splitting a region both need an engine sync.
         //
@@ -106,7 +106,7 @@ impl Applier {
         // along with the votes and acknowledgements that it has given.
         let to_be_durable = |done: &ApplyResult| match done {
             ApplyResult::Destroyed(_) => true,
-            ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
+            ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(creates_replica),
         };
         if applied.iter().any(to_be_durable) {
             self.engine.sync()?;
@@ -116,7 +116,7 @@ impl Applier {
 }
 
 /// Returns whether applying `tasks` takes only one small engine write, with no sync, file ingestion or region change.
-pub(crate) fn is_brief(tasks: &[ApplyTask]) -> bool {
+pub(crate) fn is_lightweight(tasks: &[ApplyTask]) -> bool {
     const BRIEF_BYTES: usize = 32 << 10;
     let is_plain = |op: &wire::Op| matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::Move(_)));
     let mut bytes = 0;
@@ -131,7 +131,7 @@ pub(crate) fn is_brief(tasks: &[ApplyTask]) -> bool {
     tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut is_brief)))
 }
 
-fn gives_birth(outcome: &EntryOutcome) -> bool {
+fn creates_replica(outcome: &EntryOutcome) -> bool {
     matches!(&outcome.change, Some(Ok(RegionChange::Split { born, .. })) if !born.is_empty())
 }
 
@@ -139,23 +139,23 @@ fn gives_birth(outcome: &EntryOutcome) -> bool {
 struct ApplyBatch<'a> {
     engine: &'a dyn Engine,
     store: StoreId,
-    ahead: &'a mut PendingRegionStates,
-    absorbed: &'a mut BTreeSet<RegionId>,
+    pending_regions: &'a mut PendingRegionStates,
+    merged_sources: &'a mut BTreeSet<RegionId>,
     trusts_any_epoch: bool,
     marks_early: bool,
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
-    before: OnceLock<Arc<dyn Snapshot>>,
+    base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
     /// The values written by the first `seen` operations of `ops`, so that reads see writes that are not in the engine
     /// yet. Each read first brings this map up to date.
     pending: HashMap<(Cf, Bytes), Option<Bytes>>,
     /// The key ranges that the range deletions in `ops[..seen]` cover.
     deleted: Vec<(Cf, Bytes, Bytes)>,
-    seen: usize,
+    indexed_ops: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.
-    marks: Vec<u64>,
-    files: Vec<(Cf, wire::Ingest)>,
-    marked: Vec<HashTask>,
+    check_ids: Vec<u64>,
+    ingest_files: Vec<(Cf, wire::Ingest)>,
+    hash_tasks: Vec<HashTask>,
 }
 
 /// Builds the corruption error for an entry.
@@ -169,32 +169,32 @@ impl<'a> ApplyBatch<'a> {
         ApplyBatch {
             engine: &*applier.engine,
             store: applier.store,
-            ahead,
-            absorbed,
+            pending_regions: ahead,
+            merged_sources: absorbed,
             trusts_any_epoch: applier.trusts_any_epoch,
             marks_early: applier.marks_early,
-            before: OnceLock::new(),
+            base_snapshot: OnceLock::new(),
             ops: Vec::new(),
             pending: HashMap::new(),
             deleted: Vec::new(),
-            seen: 0,
-            marks: Vec::new(),
-            files: Vec::new(),
-            marked: Vec::new(),
+            indexed_ops: 0,
+            check_ids: Vec::new(),
+            ingest_files: Vec::new(),
+            hash_tasks: Vec::new(),
         }
     }
 
-    fn task(&mut self, task: ApplyTask) -> Result<ApplyResult, EngineError> {
-        let mut region = self.current(task.region);
+    fn apply_task(&mut self, task: ApplyTask) -> Result<ApplyResult, EngineError> {
+        let mut region = self.latest_region(task.region);
         let entries = match task.work {
             ApplyWork::Entries(entries) => entries,
             ApplyWork::Destroy(tombstone) => {
-                self.ahead.remove(&region.id);
-                self.ops.extend(destruction(&region, tombstone));
+                self.pending_regions.remove(&region.id);
+                self.ops.extend(destroy_replica_ops(&region, tombstone));
                 return Ok(ApplyResult::Destroyed(region.id));
             }
         };
-        if self.absorbed.contains(&region.id) {
+        if self.merged_sources.contains(&region.id) {
             let last = entries.last().expect("a task has entries");
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
             return Ok(ApplyResult::Entries { region: region.id, position, outcomes: Vec::new() });
@@ -202,17 +202,17 @@ impl<'a> ApplyBatch<'a> {
         let mut outcomes = Vec::<EntryOutcome>::with_capacity(entries.len());
         for entry in &entries {
             let first_op = self.ops.len();
-            let outcome = self.entry(&mut region, entry)?;
+            let outcome = self.apply_entry(&mut region, entry)?;
             self.ingest(&region, outcomes.last().map(|previous| previous.position), first_op)?;
-            self.views(&region, outcome.position)?;
+            self.take_hash_snapshots(&region, outcome.position)?;
             outcomes.push(outcome);
         }
         let position = outcomes.last().expect("a task has entries").position;
-        self.note_applied(&region, position);
+        self.write_apply_state(&region, position);
         Ok(ApplyResult::Entries { region: region.id, position, outcomes })
     }
 
-    fn note_applied(&mut self, region: &Region, position: Position) {
+    fn write_apply_state(&mut self, region: &Region, position: Position) {
         // The persisted commit index must not be ahead of the synced log. Applied entries are known to be synced.
         let state = ApplyState { applied: position, commit: position.index };
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
@@ -220,36 +220,36 @@ impl<'a> ApplyBatch<'a> {
 
     /// Writes the operations collected so far to the engine. The caller must already have added the matching update of
     /// the applied index.
-    fn write_so_far(&mut self) -> Result<(), EngineError> {
+    fn flush(&mut self) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
         // Later reads must see what was just written, so drop the cached state.
-        self.before = Default::default();
+        self.base_snapshot = Default::default();
         self.pending.clear();
         self.deleted.clear();
-        self.seen = 0;
+        self.indexed_ops = 0;
         Ok(())
     }
 
     /// Returns the region's latest metadata. That is `region`, which came with the apply task, unless the applier has
     /// changed the region since.
-    fn current(&mut self, region: Arc<Region>) -> Arc<Region> {
-        match self.ahead.get(&region.id) {
+    fn latest_region(&mut self, region: Arc<Region>) -> Arc<Region> {
+        match self.pending_regions.get(&region.id) {
             Some(ahead) if ahead.epoch > region.epoch => ahead.clone(),
             Some(_) => {
-                self.ahead.remove(&region.id);
+                self.pending_regions.remove(&region.id);
                 region
             }
             None => region,
         }
     }
 
-    fn entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
+    fn apply_entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
         let position = Position { index: LogIndex(entry.index), term: Term(entry.term) };
         let mut outcome = EntryOutcome { position, proposals: Vec::new(), change: None };
         match entry.get_entry_type() {
-            EntryType::EntryConfChangeV2 => outcome.change = Some(self.membership(region, position, entry)?),
+            EntryType::EntryConfChangeV2 => outcome.change = Some(self.apply_conf_change(region, position, entry)?),
             EntryType::EntryNormal if entry.data.is_empty() => {}
-            EntryType::EntryNormal => self.command(region, entry, &mut outcome)?,
+            EntryType::EntryNormal => self.apply_command(region, entry, &mut outcome)?,
             EntryType::EntryConfChange => {
                 return Err(corrupt(region, position, "a membership change of a kind that no version proposes"));
             }
@@ -257,7 +257,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(outcome)
     }
 
-    fn command(
+    fn apply_command(
         &mut self,
         region: &mut Arc<Region>,
         entry: &Entry,
@@ -270,13 +270,13 @@ impl<'a> ApplyBatch<'a> {
             return Err(corrupt(region, position, reason));
         }
         for proposal in command.proposals {
-            let checked = self.check(region, position, proposal.epoch, proposal.term);
+            let checked = self.check_term_and_epoch(region, position, proposal.epoch, proposal.term);
             let keys = || if self.trusts_any_epoch { Ok(()) } else { check_keys(region, &proposal.ops) };
             outcome.proposals.push(match checked.and_then(|()| keys()) {
                 Err(refusal) => Err(refusal),
                 Ok(()) => {
                     for op in proposal.ops {
-                        self.op(op).map_err(|e| match e {
+                        self.apply_op(op).map_err(|e| match e {
                             EngineError::Corrupt(reason) => corrupt(region, position, reason),
                             other => other,
                         })?;
@@ -286,13 +286,13 @@ impl<'a> ApplyBatch<'a> {
             });
         }
         if let Some(change) = command.change {
-            outcome.change = Some(self.change(region, position, change)?);
+            outcome.change = Some(self.apply_region_change(region, position, change)?);
         }
         Ok(())
     }
 
     /// Checks a proposal's term and epoch again at apply time.
-    fn check(
+    fn check_term_and_epoch(
         &self,
         region: &Region,
         position: Position,
@@ -308,7 +308,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    fn op(&mut self, op: wire::Op) -> Result<(), EngineError> {
+    fn apply_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
         let column_family =
             |cf: i32| Cf::try_from(cf).map_err(|_| EngineError::Corrupt(format!("column family {cf} is not known")));
         match op.kind {
@@ -319,7 +319,7 @@ impl<'a> ApplyBatch<'a> {
             }
             Some(Kind::Move(m)) => {
                 let (from, to) = ((column_family(m.from_cf)?, m.from_key), (column_family(m.to_cf)?, m.to_key));
-                let value = self.value(&from)?;
+                let value = self.read_value(&from)?;
                 let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
                 let offset = usize::try_from(m.offset).unwrap_or(usize::MAX);
                 let rest = value
@@ -331,16 +331,16 @@ impl<'a> ApplyBatch<'a> {
                 self.ops.push(WriteOp::Delete(from.0, from.1));
                 self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
             }
-            Some(Kind::Ingest(ingest)) => self.files.push((column_family(ingest.cf)?, ingest)),
-            Some(Kind::Mark(mark)) => self.marks.push(mark.id),
+            Some(Kind::Ingest(ingest)) => self.ingest_files.push((column_family(ingest.cf)?, ingest)),
+            Some(Kind::Mark(mark)) => self.check_ids.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }
         Ok(())
     }
 
     /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
-    fn value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
-        for op in &self.ops[self.seen..] {
+    fn read_value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
+        for op in &self.ops[self.indexed_ops..] {
             match op {
                 WriteOp::Put(cf, k, v) => {
                     self.pending.insert((*cf, k.clone()), Some(v.clone()));
@@ -359,18 +359,18 @@ impl<'a> ApplyBatch<'a> {
                 }
             }
         }
-        self.seen = self.ops.len();
+        self.indexed_ops = self.ops.len();
         if let Some(value) = self.pending.get(key) {
             return Ok(value.clone());
         }
-        if self.range_deleted(key) {
+        if self.is_range_deleted(key) {
             return Ok(None);
         }
-        self.before.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
+        self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
     /// Returns whether a range deletion in the current apply batch covers the key.
-    fn range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
+    fn is_range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
         self.deleted.iter().any(|(c, start, end)| c == cf && start <= key && (end.is_empty() || key < end))
     }
 }
@@ -452,7 +452,7 @@ mod tests {
     fn only_small_plain_entries_are_brief() {
         let is = |batch: Batch| {
             let entries = vec![entry(6, 1, vec![(region().epoch, batch)])];
-            is_brief(&[ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) }])
+            is_lightweight(&[ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) }])
         };
         assert!(is(put("k", "v")));
         assert!(!is(batch(|b| b.put(Cf::Data, "k".into(), vec![0; 40_000].into()))));

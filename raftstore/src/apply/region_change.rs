@@ -10,7 +10,7 @@ use proto::{
 use raft::eraftpb::Entry;
 use tracing::info;
 
-use super::{ApplyBatch, corrupt, destroy::clearing};
+use super::{ApplyBatch, corrupt, destroy::clear_range_ops};
 use crate::{
     effect::RegionChange,
     engine::{EngineError, WriteOp},
@@ -24,18 +24,18 @@ use crate::{
 pub(super) type RegionChangeResult = Result<RegionChange, RegionError>;
 
 impl ApplyBatch<'_> {
-    pub(super) fn change(
+    pub(super) fn apply_region_change(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
         change: wire::RegionChange,
     ) -> Result<RegionChangeResult, EngineError> {
         let kind = change.kind.ok_or_else(|| corrupt(region, position, "a change that this version does not know"))?;
-        if let Err(refusal) = self.check(region, position, change.epoch, change.term) {
+        if let Err(refusal) = self.check_term_and_epoch(region, position, change.epoch, change.term) {
             return Ok(Err(refusal));
         }
         match kind {
-            Kind::Split(split) => self.split(region, position, split),
+            Kind::Split(split) => self.apply_split(region, position, split),
             Kind::PrepareMerge(prepare) => self.prepare_merge(region, position, prepare),
             Kind::CommitMerge(commit) => self.commit_merge(region, position, commit),
             Kind::AbandonMerge(_) => Ok(self.abandon_merge(region, position)),
@@ -43,7 +43,7 @@ impl ApplyBatch<'_> {
         }
     }
 
-    fn split(
+    fn apply_split(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
@@ -56,7 +56,7 @@ impl ApplyBatch<'_> {
         let regions: Vec<_> = planned.into_iter().map(Arc::new).collect();
         let mut born = Vec::new();
         for new in &regions[1..] {
-            if self.gives_birth(new, position)? {
+            if self.create_split_replica(new, position)? {
                 born.push(new.id);
             }
         }
@@ -68,14 +68,14 @@ impl ApplyBatch<'_> {
     /// Creates the local replica of a region that was just split off, by writing its initial metadata. Returns whether
     /// it did so. If this store is not a member of the new region or has a tombstone for it, it deletes that region's
     /// data instead.
-    fn gives_birth(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
+    fn create_split_replica(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
-        let before = self.before.get_or_init(|| self.engine.snapshot());
+        let before = self.base_snapshot.get_or_init(|| self.engine.snapshot());
         if before.get(Cf::Meta, &keys::region_key(new.id))?.is_some() {
             return Err(corrupt(new, position, "it is split off here and exists already"));
         }
         if peer.is_none() || before.get(Cf::Meta, &keys::tombstone_key(new.id))?.is_some() {
-            self.ops.extend(clearing(new));
+            self.ops.extend(clear_range_ops(new));
             return Ok(false);
         }
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
@@ -84,15 +84,15 @@ impl ApplyBatch<'_> {
         Ok(true)
     }
 
-    pub(super) fn membership(
+    pub(super) fn apply_conf_change(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
         entry: &Entry,
     ) -> Result<RegionChangeResult, EngineError> {
-        let change = message::conf_change(&entry.data).map_err(|e| corrupt(region, position, e))?;
+        let change = message::decode_conf_change(&entry.data).map_err(|e| corrupt(region, position, e))?;
         let context = wire::Membership::decode(entry.context.clone()).map_err(|e| corrupt(region, position, e))?;
-        if let Err(refusal) = self.check(region, position, context.epoch, context.term) {
+        if let Err(refusal) = self.check_term_and_epoch(region, position, context.epoch, context.term) {
             return Ok(Err(refusal));
         }
         let peers = context.peers.into_iter().map(Peer::try_from).collect::<Result<Vec<_>, _>>();
@@ -106,7 +106,7 @@ impl ApplyBatch<'_> {
     /// Replaces the region's metadata by `now`, both on disk and for later entries.
     pub(super) fn set_region(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(now.id), keys::encode_region(&now)));
-        self.ahead.insert(now.id, now.clone());
+        self.pending_regions.insert(now.id, now.clone());
         *region = now;
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Owns the hashing thread. Dropping it ends the thread after its pending work.
-pub(super) struct Hasher {
+pub(super) struct HashWorker {
     thread: Option<JoinHandle<()>>,
     queue: Option<Queue>,
 }
@@ -36,13 +36,13 @@ impl Queue {
     }
 }
 
-impl Hasher {
-    pub(super) fn start(handle: StoreHandle) -> std::io::Result<Hasher> {
+impl HashWorker {
+    pub(super) fn start(handle: StoreHandle) -> std::io::Result<HashWorker> {
         let (sender, marks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
         let thread_handle = handle.clone();
         let run = move || marks.iter().for_each(|marked| thread_handle.keep_verified(marked.hash()));
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
-        Ok(Hasher { thread: Some(thread), queue: Some(Queue { sender, handle }) })
+        Ok(HashWorker { thread: Some(thread), queue: Some(Queue { sender, handle }) })
     }
 
     pub(super) fn queue(&self) -> Queue {
@@ -50,7 +50,7 @@ impl Hasher {
     }
 }
 
-impl Drop for Hasher {
+impl Drop for HashWorker {
     fn drop(&mut self) {
         self.queue = None;
         if let Some(thread) = self.thread.take() {

@@ -18,7 +18,7 @@ const DISK_EVERY: Duration = Duration::from_millis(250);
 
 /// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
-    starter: Option<MaintenanceTrigger>,
+    trigger: Option<MaintenanceTrigger>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -33,7 +33,7 @@ enum MaintenanceCommand {
 
 impl MaintenanceTrigger {
     /// Requests a sync and purge. The channel is never full, because the store requests only one at a time.
-    pub(super) fn start(&self) {
+    pub(super) fn request_sync(&self) {
         if self.0.try_send(MaintenanceCommand::Round).is_err() {
             debug!("the upkeep thread has ended");
         }
@@ -82,17 +82,17 @@ impl MaintenanceThread {
             error!(reason, "the store stops");
             failed(reason);
         })?;
-        Ok(MaintenanceThread { starter: Some(MaintenanceTrigger(sender)), thread: Some(thread) })
+        Ok(MaintenanceThread { trigger: Some(MaintenanceTrigger(sender)), thread: Some(thread) })
     }
 
-    pub(super) fn starter(&self) -> MaintenanceTrigger {
-        self.starter.clone().expect("present until dropped")
+    pub(super) fn trigger(&self) -> MaintenanceTrigger {
+        self.trigger.clone().expect("present until dropped")
     }
 }
 
 impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        if let Some(MaintenanceTrigger(sender)) = self.starter.take() {
+        if let Some(MaintenanceTrigger(sender)) = self.trigger.take() {
             // The thread may have ended already.
             let _ = sender.send(MaintenanceCommand::End);
         }

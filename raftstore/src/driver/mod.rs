@@ -38,7 +38,7 @@ use tracing::error;
 
 use crate::{
     Applier, Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
-    apply::is_brief,
+    apply::is_lightweight,
     effect::{ApplyResult, ApplyTask, Effects, LogWrite},
     engine::Engine,
     log::{LogBatch, LogEngine},
@@ -98,7 +98,7 @@ pub struct RunningStore {
     store_loop: Option<JoinHandle<()>>,
     maintenance: Option<maintenance::MaintenanceThread>,
     snapshots: Option<snapshots::SnapshotWorkers>,
-    hasher: Option<hasher::Hasher>,
+    hasher: Option<hasher::HashWorker>,
 }
 
 impl RunningStore {
@@ -107,7 +107,7 @@ impl RunningStore {
         let stopping = Arc::new(AtomicBool::new(false));
         let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
-        let hasher = hasher::Hasher::start(handle.clone())?;
+        let hasher = hasher::HashWorker::start(handle.clone())?;
         let failed = drivers.failed.clone();
         let store = handle.store().0;
         let store_loop = StoreLoop {
@@ -117,13 +117,13 @@ impl RunningStore {
             log: drivers.log,
             transport: drivers.transport,
             clock: drivers.clock,
-            maintenance: maintenance.starter(),
+            maintenance: maintenance.trigger(),
             snapshots: snapshots.queues(),
             hasher: hasher.queue(),
             stopping: stopping.clone(),
             writes: Vec::new(),
             applies: Vec::new(),
-            workers: Workers::default(),
+            workers: WorkerTurnState::default(),
         };
         let shared = Arc::new(Mutex::new(Some(store_loop)));
         let (thread_shared, is_stopping) = (shared.clone(), stopping.clone());
@@ -202,11 +202,11 @@ fn run(
             let (events, now) = (store_loop.handle.take_events(), store_loop.clock.now());
             let next_turn = store_loop.core.next_turn();
             if std::mem::take(&mut is_first) || !events.is_empty() || now >= next_turn {
-                let completed = store_loop.turn(events)?;
-                store_loop.finish(completed)?;
-            } else if !store_loop.is_at_rest() {
+                let completed = store_loop.process_and_apply(events)?;
+                store_loop.run_until_idle(completed)?;
+            } else if !store_loop.is_idle() {
                 let completed = if store_loop.writes.is_empty() { store_loop.apply()? } else { Vec::new() };
-                store_loop.finish(completed)?;
+                store_loop.run_until_idle(completed)?;
             } else {
                 store_loop.workers.loop_wakes_at = Some(next_turn);
                 break next_turn.since(now);
@@ -220,7 +220,7 @@ fn run(
 
 /// The state that worker threads need to process the store's events while the store loop's thread is parked.
 #[derive(Default)]
-struct Workers {
+struct WorkerTurnState {
     /// When the parked store loop will wake on its timer; `None` until it first parks.
     loop_wakes_at: Option<Instant>,
     /// Worker threads must not process the store's events before this time. It is set when one of them took longer than
@@ -245,11 +245,11 @@ struct StoreLoop {
     writes: Vec<LogWrite>,
     /// The apply tasks deferred to the next loop iteration, in order.
     applies: Vec<ApplyTask>,
-    workers: Workers,
+    workers: WorkerTurnState,
 }
 
 impl StoreLoop {
-    fn is_at_rest(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.writes.is_empty() && self.applies.is_empty() && self.workers.failure.is_none()
     }
 
@@ -257,12 +257,12 @@ impl StoreLoop {
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
         let begun = self.clock.now();
-        if self.workers.loop_wakes_at.is_none() || !self.is_at_rest() || Some(begun) < self.workers.not_before {
+        if self.workers.loop_wakes_at.is_none() || !self.is_idle() || Some(begun) < self.workers.not_before {
             return false;
         }
         let turns = || {
             let mut events = self.handle.take_events();
-            while self.decide(events) && is_brief(&self.applies) {
+            while self.process_events(events) && is_lightweight(&self.applies) {
                 events = self.apply()?;
             }
             Ok(())
@@ -272,18 +272,18 @@ impl StoreLoop {
         if now.since(begun) > SLOW_TURN {
             self.workers.not_before = Some(now + AFTER_SLOW_TURN);
         }
-        self.is_at_rest() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
+        self.is_idle() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
     }
 
     /// Alternates event processing and log writes until no completion event or write is pending.
-    fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
+    fn run_until_idle(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
             // Handle finished work before starting the next log write, so that the replies to applied proposals do not
             // wait for the disk.
             if !completed.is_empty() {
-                completed = self.turn(completed)?;
+                completed = self.process_and_apply(completed)?;
             }
-            if let Some(written) = self.write()? {
+            if let Some(written) = self.flush_log_writes()? {
                 completed.push(written);
                 completed.extend(self.handle.take_events());
             }
@@ -293,24 +293,24 @@ impl StoreLoop {
 
     /// Passes events to the state machine, and then applies the committed entries. Followers put that off until after
     /// the pending log write. Returns the events that report the applied entries.
-    fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
+    fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
         let was_put_off = !self.applies.is_empty();
-        let may_wait = !self.decide(events) && !was_put_off && !self.writes.is_empty();
+        let may_wait = !self.process_events(events) && !was_put_off && !self.writes.is_empty();
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
     /// whether a region that this store leads has entries to apply.
-    fn decide(&mut self, events: Vec<Event>) -> bool {
+    fn process_events(&mut self, events: Vec<Event>) -> bool {
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);
         for (store, messages) in effects.sends {
-            in_frames(messages, |frame| self.transport.send(store, frame));
+            send_in_batches(messages, |frame| self.transport.send(store, frame));
         }
         self.writes.extend(effects.log);
         if effects.maintenance {
-            self.maintenance.start();
+            self.maintenance.request_sync();
         }
         effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
         self.applies.extend(effects.apply);
@@ -331,12 +331,12 @@ impl StoreLoop {
     }
 
     /// Performs all pending log writes, with at most one sync.
-    fn write(&mut self) -> Result<Option<Event>, String> {
+    fn flush_log_writes(&mut self) -> Result<Option<Event>, String> {
         let Some(last) = self.writes.last().map(|w| w.sequence) else { return Ok(None) };
         let sync = self.writes.iter().any(|w| w.sync);
         let begun = self.clock.now();
         self.count_log_write();
-        let _spans = self.handle.counters().traced.log_write(sync, |region| {
+        let _spans = self.handle.counters().traced.record_log_write(sync, |region| {
             let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
         });
@@ -357,7 +357,7 @@ impl StoreLoop {
         counters.apply_seconds.observe(self.clock.now().since(begun).as_secs_f64());
         for done in applied {
             if let ApplyResult::Entries { region, outcomes, .. } = done {
-                counters.applied(*region, outcomes.len());
+                counters.count_applied(*region, outcomes.len());
             }
         }
     }
@@ -371,7 +371,7 @@ impl StoreLoop {
 }
 
 /// Splits the messages for one store into size-limited batches, because a peer that catches up gets very many at once.
-fn in_frames(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
+fn send_in_batches(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;
     for message in messages {
@@ -398,7 +398,7 @@ mod tests {
         let message = |bytes: usize| RaftMessage { message: vec![7; bytes].into(), ..RaftMessage::default() };
         let mut frames = Vec::new();
         let sizes = [10, FRAME_BYTES_ABOUT + 1, 20, FRAME_BYTES_ABOUT - 20, 1];
-        in_frames(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
+        send_in_batches(sizes.map(message).to_vec(), |frame| frames.push(frame.len()));
         assert_eq!(frames, [1, 1, 2, 1]);
     }
 }

@@ -24,15 +24,15 @@ pub(super) struct SnapshotWorkers {
 /// The threads' task queues. They need no bound: the store issues few tasks per snapshot, and limits its snapshots.
 #[derive(Clone)]
 pub(super) struct Queues {
-    giving: Sender<SnapshotTask>,
-    taking: Sender<SnapshotTask>,
+    outgoing: Sender<SnapshotTask>,
+    incoming: Sender<SnapshotTask>,
 }
 
 impl Queues {
     pub(super) fn push(&self, task: SnapshotTask) {
         let queue = match task {
-            SnapshotTask::Take(_) | SnapshotTask::Refuse(_) => &self.taking,
-            SnapshotTask::Make(_) | SnapshotTask::Send(_) | SnapshotTask::Discard(_) => &self.giving,
+            SnapshotTask::Take(_) | SnapshotTask::Refuse(_) => &self.incoming,
+            SnapshotTask::Make(_) | SnapshotTask::Send(_) | SnapshotTask::Discard(_) => &self.outgoing,
         };
         if queue.send(task).is_err() {
             debug!("the snapshot threads have ended");
@@ -45,13 +45,13 @@ impl SnapshotWorkers {
         let Drivers { engine, log, transport, .. } = drivers;
         let driver = Arc::new(SnapshotDriver::new(engine.clone(), log.clone(), transport.clone(), handle));
         let mut snapshots = SnapshotWorkers { threads: Vec::new(), queues: None };
-        let giving = snapshots.thread("store-snap-out", driver.clone(), drivers)?;
-        let taking = snapshots.thread("store-snap-in", driver, drivers)?;
-        snapshots.queues = Some(Queues { giving, taking });
+        let giving = snapshots.spawn_worker("store-snap-out", driver.clone(), drivers)?;
+        let taking = snapshots.spawn_worker("store-snap-in", driver, drivers)?;
+        snapshots.queues = Some(Queues { outgoing: giving, incoming: taking });
         Ok(snapshots)
     }
 
-    fn thread(
+    fn spawn_worker(
         &mut self,
         name: &str,
         driver: Arc<SnapshotDriver>,

@@ -172,14 +172,14 @@ impl SyncLedger {
         }
         let crc32c = extend_checksum(crc32c, file, known_bytes..bytes, &mut |_| {})?;
         self.change(|contents| {
-            contents.files.insert(self.name(path), (bytes, crc32c));
+            contents.files.insert(self.relative_name(path), (bytes, crc32c));
         })
     }
 
     /// Durably removes a file from the ledger. Call it before the file is deleted or renamed.
-    pub(crate) fn forget(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn remove_entry(&self, path: &Path) -> io::Result<()> {
         self.change(|contents| {
-            contents.files.remove(&self.name(path));
+            contents.files.remove(&self.relative_name(path));
         })?;
         self.file.sync_data()
     }
@@ -194,12 +194,12 @@ impl SyncLedger {
         self.change(|contents| contents.state_syncs = number)
     }
 
-    fn name(&self, path: &Path) -> String {
+    fn relative_name(&self, path: &Path) -> String {
         path.strip_prefix(&self.directory).unwrap_or(path).to_string_lossy().into_owned()
     }
 
     fn entry(&self, path: &Path) -> (u64, u32) {
-        self.contents.lock().files.get(&self.name(path)).copied().unwrap_or_default()
+        self.contents.lock().files.get(&self.relative_name(path)).copied().unwrap_or_default()
     }
 
     fn change(&self, change: impl FnOnce(&mut LedgerContents)) -> io::Result<()> {

@@ -40,14 +40,14 @@ struct State {
     /// version is dropped once no open snapshot is older than that.
     garbage: VecDeque<(u64, Cf, Bytes)>,
     /// The writes that a simulated crash can lose. `None` if this engine does not simulate crashes.
-    durability: Option<Durability>,
+    crash_simulation: Option<CrashSimulation>,
     /// The keys of the `data` column family whose reads fail, like those of a block with a bad checksum.
     bad_block: Option<KeyRange>,
 }
 
 /// Which writes survive a crash.
 #[derive(Default)]
-struct Durability {
+struct CrashSimulation {
     synced: [BTreeMap<Bytes, Bytes>; CF_COUNT],
     unsynced: VecDeque<UnsyncedChange>,
 }
@@ -59,7 +59,7 @@ enum UnsyncedChange {
     Ingested(Cf, Vec<(Bytes, Bytes)>),
 }
 
-impl Durability {
+impl CrashSimulation {
     /// Applies the unsynced changes that survive a crash: the first `surviving` batches, and all ingested files.
     fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, surviving: usize) {
         let mut batches = 0;
@@ -68,7 +68,7 @@ impl Durability {
                 UnsyncedChange::Written(batch) => {
                     batches += 1;
                     if batches <= surviving {
-                        apply_plain(synced, batch);
+                        apply_unversioned(synced, batch);
                     }
                 }
                 UnsyncedChange::Ingested(cf, records) => synced[*cf as usize].extend(records.iter().cloned()),
@@ -81,7 +81,7 @@ impl Durability {
 struct Shared {
     state: RwLock<State>,
     /// The number of open snapshots at each sequence number.
-    live: Mutex<BTreeMap<u64, usize>>,
+    open_snapshots: Mutex<BTreeMap<u64, usize>>,
     damage: DamageSlot,
 }
 
@@ -102,7 +102,7 @@ impl MemoryEngine {
     /// Creates an engine that tracks unsynced writes, so that [`MemoryEngine::after_crash`] can lose them.
     pub fn crashable() -> Self {
         let engine = Self::default();
-        engine.shared.state.write().durability = Some(Durability::default());
+        engine.shared.state.write().crash_simulation = Some(CrashSimulation::default());
         engine
     }
 
@@ -118,17 +118,18 @@ impl MemoryEngine {
 
     /// Returns the number of unsynced write batches, which a simulated crash may lose.
     pub fn unsynced(&self) -> usize {
-        let written = |d: &Durability| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
-        self.shared.state.read().durability.as_ref().map_or(0, written)
+        let written =
+            |d: &CrashSimulation| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
+        self.shared.state.read().crash_simulation.as_ref().map_or(0, written)
     }
 
     /// Returns the engine as a restart would find it if only the first `surviving` unsynced batches reached the disk.
     /// An engine that is not [`MemoryEngine::crashable`] keeps everything.
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.shared.state.read();
-        let Some(durability) = &state.durability else { return self.clone() };
+        let Some(durability) = &state.crash_simulation else { return self.clone() };
         let mut synced = durability.synced.clone();
-        Durability::replay(&mut synced, &durability.unsynced, surviving);
+        CrashSimulation::replay(&mut synced, &durability.unsynced, surviving);
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());
@@ -136,7 +137,7 @@ impl MemoryEngine {
             maps,
             sequence: 1,
             garbage: VecDeque::new(),
-            durability: Some(Durability { synced, unsynced: VecDeque::new() }),
+            crash_simulation: Some(CrashSimulation { synced, unsynced: VecDeque::new() }),
             bad_block: state.bad_block.clone(),
         };
         let shared = Shared { state: RwLock::new(state), ..Shared::default() };
@@ -144,7 +145,7 @@ impl MemoryEngine {
     }
 }
 
-fn apply_plain(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &WriteBatch) {
+fn apply_unversioned(maps: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], batch: &WriteBatch) {
     for op in &batch.ops {
         match op {
             WriteOp::Put(cf, key, value) => {
@@ -209,12 +210,12 @@ impl Engine for MemoryEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
         let state = self.shared.state.read();
-        *self.shared.live.lock().entry(state.sequence).or_default() += 1;
+        *self.shared.open_snapshots.lock().entry(state.sequence).or_default() += 1;
         Arc::new(MemorySnapshot { shared: self.shared.clone(), sequence: state.sequence })
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
-        self.observer.writing(&batch.ops);
+        self.observer.before_write(&batch.ops);
         let mut state = self.shared.state.write();
         state.sequence += 1;
         for op in &batch.ops {
@@ -229,11 +230,11 @@ impl Engine for MemoryEngine {
             }
         }
         self.collect_garbage(&mut state);
-        if let Some(durability) = &mut state.durability {
+        if let Some(durability) = &mut state.crash_simulation {
             durability.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
         }
         drop(state);
-        self.observer.written(&batch.ops);
+        self.observer.after_write(&batch.ops);
         Ok(())
     }
 
@@ -246,8 +247,8 @@ impl Engine for MemoryEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        if let Some(Durability { synced, unsynced }) = &mut self.shared.state.write().durability {
-            Durability::replay(synced, &std::mem::take(unsynced), usize::MAX);
+        if let Some(CrashSimulation { synced, unsynced }) = &mut self.shared.state.write().crash_simulation {
+            CrashSimulation::replay(synced, &std::mem::take(unsynced), usize::MAX);
         }
         Ok(())
     }
@@ -284,7 +285,7 @@ impl Engine for MemoryEngine {
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
         let mut file = Vec::new();
         for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            file.extend_from_slice(&self.files.whole(folder, &part_name(at))?);
+            file.extend_from_slice(&self.files.read_all(folder, &part_name(at))?);
         }
         self.ingest_file(cf, file.into())
     }
@@ -303,7 +304,7 @@ impl Engine for MemoryEngine {
         state.sequence += 1;
         records.iter().for_each(|(key, value)| state.set(cf, key.clone(), Some(value.clone())));
         self.collect_garbage(&mut state);
-        if let Some(durability) = &mut state.durability {
+        if let Some(durability) = &mut state.crash_simulation {
             durability.unsynced.push_back(UnsyncedChange::Ingested(cf, records));
         }
         Ok(())
@@ -313,7 +314,7 @@ impl Engine for MemoryEngine {
 impl MemoryEngine {
     /// Drops versions that no snapshot sees.
     fn collect_garbage(&self, state: &mut State) {
-        let oldest = self.shared.live.lock().keys().next().copied().unwrap_or(state.sequence);
+        let oldest = self.shared.open_snapshots.lock().keys().next().copied().unwrap_or(state.sequence);
         state.collect_garbage(oldest);
     }
 }
@@ -358,7 +359,7 @@ struct MemorySnapshot {
 
 impl Drop for MemorySnapshot {
     fn drop(&mut self) {
-        let mut live = self.shared.live.lock();
+        let mut live = self.shared.open_snapshots.lock();
         if let Some(count) = live.get_mut(&self.sequence) {
             *count -= 1;
             if *count == 0 {
@@ -397,7 +398,7 @@ impl Snapshot for MemorySnapshot {
             cf,
             lower: Bytes::copy_from_slice(lower),
             upper: (!upper.is_empty()).then(|| Bytes::copy_from_slice(upper)),
-            at: None,
+            current: None,
         })
     }
 }
@@ -407,7 +408,7 @@ struct MemoryCursor<'a> {
     cf: Cf,
     lower: Bytes,
     upper: Option<Bytes>,
-    at: Option<(Bytes, Bytes)>,
+    current: Option<(Bytes, Bytes)>,
 }
 
 impl MemoryCursor<'_> {
@@ -421,14 +422,16 @@ impl MemoryCursor<'_> {
             _ => false,
         };
         let state = self.snapshot.shared.state.read();
-        self.at = if empty {
+        self.current = if empty {
             None
         } else {
             state.maps[self.cf as usize]
                 .range((from, self.upper()))
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.at.as_ref().map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
+        self.current
+            .as_ref()
+            .map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
     }
 
     fn backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
@@ -438,7 +441,7 @@ impl MemoryCursor<'_> {
             Bound::Unbounded => false,
         };
         let state = self.snapshot.shared.state.read();
-        self.at = if empty {
+        self.current = if empty {
             None
         } else {
             state.maps[self.cf as usize]
@@ -446,7 +449,9 @@ impl MemoryCursor<'_> {
                 .rev()
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.at.as_ref().map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
+        self.current
+            .as_ref()
+            .map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
     }
 }
 
@@ -473,25 +478,25 @@ impl Cursor for MemoryCursor<'_> {
     }
 
     fn next(&mut self) -> Result<bool, EngineError> {
-        match self.at.take() {
+        match self.current.take() {
             Some((key, _)) => self.forward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }
 
     fn prev(&mut self) -> Result<bool, EngineError> {
-        match self.at.take() {
+        match self.current.take() {
             Some((key, _)) => self.backward(Bound::Excluded(key)),
             None => Ok(false),
         }
     }
 
     fn key(&self) -> &[u8] {
-        &self.at.as_ref().expect("the cursor stands on a record").0
+        &self.current.as_ref().expect("the cursor stands on a record").0
     }
 
     fn value(&self) -> &[u8] {
-        &self.at.as_ref().expect("the cursor stands on a record").1
+        &self.current.as_ref().expect("the cursor stands on a record").1
     }
 }
 

@@ -166,7 +166,7 @@ pub trait Cursor: Send {
 }
 
 /// Creates `directory` if it is missing, and checks that files can be created in it.
-pub(crate) fn writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
+pub(crate) fn ensure_writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
     let refused = |description: &str, e: std::io::Error| {
         EngineError::Directory(format!(
             "{description} {}: {e}; check the path and its permissions",

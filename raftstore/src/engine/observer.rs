@@ -30,11 +30,11 @@ impl ObserverSlot {
         *self.0.write() = Some(observer);
     }
 
-    pub(super) fn writing(&self, ops: &[WriteOp]) {
+    pub(super) fn before_write(&self, ops: &[WriteOp]) {
         self.0.read().iter().for_each(|observer| observer.writing(ops));
     }
 
-    pub(super) fn written(&self, ops: &[WriteOp]) {
+    pub(super) fn after_write(&self, ops: &[WriteOp]) {
         self.0.read().iter().for_each(|observer| observer.written(ops));
     }
 
@@ -45,7 +45,7 @@ impl ObserverSlot {
     }
 
     /// Notifies the observer that files of a Raft snapshot of `range` were ingested.
-    pub(crate) fn restored(&self, range: &KeyRange) {
+    pub(crate) fn after_snapshot_ingest(&self, range: &KeyRange) {
         self.0.read().iter().for_each(|observer| observer.restored(range));
     }
 }

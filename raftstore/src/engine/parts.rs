@@ -61,7 +61,7 @@ pub(super) fn export<'w>(
                 on = cursor.next()?;
             }
             writer.finish()?;
-            let (bytes, checksum) = measure(files, folder, &name)?;
+            let (bytes, checksum) = size_and_checksum(files, folder, &name)?;
             parts.push(Part { cf, bytes, checksum });
         }
     }
@@ -69,7 +69,7 @@ pub(super) fn export<'w>(
 }
 
 /// Size and checksum of a file.
-fn measure(files: &dyn Files, folder: &str, file: &str) -> Result<(u64, u32), EngineError> {
+fn size_and_checksum(files: &dyn Files, folder: &str, file: &str) -> Result<(u64, u32), EngineError> {
     let (mut hasher, mut offset) = (crc32fast::Hasher::new(), 0);
     loop {
         let block: Bytes = files.read(folder, file, offset, BLOCK_BYTES)?;
@@ -84,7 +84,7 @@ fn measure(files: &dyn Files, folder: &str, file: &str) -> Result<(u64, u32), En
 /// Checks that the folder's files have the sizes and checksums listed in `parts`.
 pub fn check_parts(files: &dyn Files, folder: &str, parts: &[Part]) -> Result<(), EngineError> {
     for (at, part) in parts.iter().enumerate() {
-        let found = measure(files, folder, &part_name(at))?;
+        let found = size_and_checksum(files, folder, &part_name(at))?;
         if found != (part.bytes, part.checksum) {
             let reason = format!("part {at} of {folder} has {} bytes and checksum {:08x}", found.0, found.1);
             return Err(EngineError::Corrupt(format!("{reason}, not {} and {:08x}", part.bytes, part.checksum)));

@@ -26,7 +26,7 @@ use crate::{
     effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
     metrics::{Metrics, ReplicaSample, SnapshotCounts},
-    region::{ReplicaView, Role, merge::moved_on, message},
+    region::{ReplicaView, Role, merge::is_newer_epoch, message},
     snapshot::{RECEIVING_AT_MOST, SnapshotReceiver},
     verify::HashedReplica,
 };
@@ -88,7 +88,10 @@ impl StoreHandle {
     /// quorum.
     pub fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
         let inspect = |replica: &ReplicaShared| self.snapshot_under_lease(replica, target);
-        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Some(Err(self.not_here(target.region))))
+        self.shared
+            .replicas
+            .with(target.region, inspect)
+            .unwrap_or_else(|| Some(Err(self.no_replica_error(target.region))))
     }
 
     fn snapshot_under_lease(
@@ -97,7 +100,7 @@ impl StoreHandle {
         target: &Target,
     ) -> Option<Result<RegionSnapshot, RegionError>> {
         let before = replica.view();
-        if let Err(e) = check(&self.shared.config, &before, target) {
+        if let Err(e) = check_leader(&self.shared.config, &before, target) {
             return Some(Err(e));
         }
         if !self.lease_holds(&before) {
@@ -108,7 +111,7 @@ impl StoreHandle {
         // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
         // contains every write acknowledged before this call.
         let after = replica.view();
-        if let Err(e) = check(&self.shared.config, &after, target) {
+        if let Err(e) = check_leader(&self.shared.config, &after, target) {
             return Some(Err(e));
         }
         if after.term != before.term || !self.lease_holds(&after) {
@@ -119,7 +122,7 @@ impl StoreHandle {
 
     fn lease_holds(&self, view: &ReplicaView) -> bool {
         let Some(until) = view.lease_until else { return false };
-        self.shared.clock.now() < until || self.shared.config.has(Planted::ServeExpiredLease)
+        self.shared.clock.now() < until || self.shared.config.has_planted_bug(Planted::ServeExpiredLease)
     }
 
     /// Returns whether this store holds the region's leader lease. Cheap; `false` does not prove that it is not the
@@ -133,7 +136,8 @@ impl StoreHandle {
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let inspect = |replica: &ReplicaShared| {
             let view = replica.view();
-            (check(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view)).then(|| view.region.clone())
+            (check_leader(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view))
+                .then(|| view.region.clone())
         };
         self.shared.replicas.with(target.region, inspect)?
     }
@@ -144,17 +148,17 @@ impl StoreHandle {
         if let Some(answer) = self.try_snapshot(target) {
             return answer;
         }
-        let replica = self.shared.replicas.get(target.region).ok_or_else(|| self.not_here(target.region))?;
+        let replica = self.shared.replicas.get(target.region).ok_or_else(|| self.no_replica_error(target.region))?;
         let term = replica.view().term;
         let pinned = Target { term: Some(term), ..*target };
-        let answer = match self.shared.ask(|ticket| Event::Read(ticket, pinned)) {
+        let answer = match self.shared.submit_request(|ticket| Event::Read(ticket, pinned)) {
             Ok(answer) => answer.await,
-            Err(reason) => return Err(not_taken(reason, target.region)),
+            Err(reason) => return Err(rejection_error(reason, target.region)),
         };
         match answer {
             Ok(RequestOutcome::Readable(Ok(()))) => {}
             Ok(RequestOutcome::Readable(Err(e))) => return Err(e),
-            Ok(_) | Err(_) => return Err(self.not_here(target.region)),
+            Ok(_) | Err(_) => return Err(self.no_replica_error(target.region)),
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
@@ -162,16 +166,16 @@ impl StoreHandle {
         // could still pass the checks below.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let view = replica.view();
-        check(&self.shared.config, &view, &pinned)?;
+        check_leader(&self.shared.config, &view, &pinned)?;
         if !here {
-            return Err(self.not_here(target.region));
+            return Err(self.no_replica_error(target.region));
         }
         Ok(RegionSnapshot { engine, region: view.region.clone(), term, applied })
     }
 
     /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
     pub async fn settled(&self, region: RegionId) {
-        self.shared.replicas.settled(region).await;
+        self.shared.replicas.wait_until_settled(region).await;
     }
 
     /// Returns an engine snapshot for a follower read at the timestamp `at`. It has every write that is visible at
@@ -189,7 +193,7 @@ impl StoreHandle {
         // Both show in the replica's published state before they change any data.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let after = replica.view();
-        let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
+        let unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
         let stood = here && is_readable(config, &after, target) && unchanged;
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
     }
@@ -207,7 +211,7 @@ impl StoreHandle {
 
     /// Returns the regions that this store leads and that are not hibernating. PD's own region is left out.
     pub fn led_awake(&self) -> Vec<Arc<Region>> {
-        self.shared.replicas.led_awake()
+        self.shared.replicas.awake_leader_regions()
     }
 
     /// Advances the resolved timestamp of these regions to `ts`, so that their followers can serve reads up to `ts`. A
@@ -227,14 +231,17 @@ impl StoreHandle {
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
     /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
-        let inspect = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
-        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Err(self.not_here(target.region)))?;
+        let inspect = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
+        self.shared
+            .replicas
+            .with(target.region, inspect)
+            .unwrap_or_else(|| Err(self.no_replica_error(target.region)))?;
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let (target, ops) = (*target, batch.ops);
         let (counts, begun) = (self.shared.metrics.proposals(target.region), self.shared.clock.now());
         let _span = self.shared.metrics.traced.start(target.region, bytes);
-        let answer = self.shared.ask(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
-        let result = match answer.map_err(|reason| not_taken(reason, target.region)) {
+        let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
+        let result = match answer.map_err(|reason| rejection_error(reason, target.region)) {
             Err(error) => Err(error.into()),
             Ok(answer) => match answer.await {
                 Ok(RequestOutcome::Proposed(result)) => result,
@@ -258,20 +265,20 @@ impl StoreHandle {
         if target.region == PD_REGION {
             return Err(AdminError::Refused(format!("{PD_REGION} is PD's own and is never split")));
         }
-        self.change(target, AdminChange::Split(at)).await
+        self.request_admin_change(target, AdminChange::Split(at)).await
     }
 
     /// Changes the peers of a region that this store leads. Voter changes go through one joint state, which the leader
     /// leaves by itself. Returns the region's metadata once the final membership is applied locally.
     pub async fn change_peers(&self, target: &Target, changes: Vec<PeerChange>) -> Result<Region, AdminError> {
-        let mut regions = self.change(target, AdminChange::Peers(changes)).await?;
+        let mut regions = self.request_admin_change(target, AdminChange::Peers(changes)).await?;
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
     }
 
     /// Transfers a region's leadership. Returns when this replica sees another leader, or fails with the reason why it
     /// still leads.
     pub async fn transfer_leader(&self, target: &Target, to: StoreId) -> Result<(), AdminError> {
-        self.change(target, AdminChange::Transfer(to)).await.map(drop)
+        self.request_admin_change(target, AdminChange::Transfer(to)).await.map(drop)
     }
 
     /// Merges `source`, which this store leads, into the adjacent region `into`. `into` must be that region's current
@@ -281,16 +288,19 @@ impl StoreHandle {
     /// The source serves no requests during the merge. That normally takes a few round trips. If a peer is down or the
     /// target changes, it lasts until the merge is abandoned.
     pub async fn merge(&self, source: &Target, into: &Region) -> Result<Region, AdminError> {
-        let mut regions = self.change(source, AdminChange::Merge(Box::new(into.clone()))).await?;
+        let mut regions = self.request_admin_change(source, AdminChange::Merge(Box::new(into.clone()))).await?;
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
     }
 
-    async fn change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
-        let inspect = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
-        self.shared.replicas.with(target.region, inspect).unwrap_or_else(|| Err(self.not_here(target.region)))?;
+    async fn request_admin_change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
+        let inspect = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
+        self.shared
+            .replicas
+            .with(target.region, inspect)
+            .unwrap_or_else(|| Err(self.no_replica_error(target.region)))?;
         let target = *target;
-        let reply = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
-        match reply.map_err(|reason| not_taken(reason, target.region))?.await {
+        let reply = self.shared.submit_request(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
+        match reply.map_err(|reason| rejection_error(reason, target.region))?.await {
             Ok(RequestOutcome::Admin(result)) => result,
             Ok(_) | Err(_) => Err(AdminError::Unknown("the store stopped".into())),
         }
@@ -310,8 +320,8 @@ impl StoreHandle {
             return Err("the disk is below its reserve: no snapshot is taken".into());
         }
         let replicas = self.statuses();
-        if let Err(reason) = receive::check(&content, self.shared.config.store, &replicas) {
-            if receive::is_here(&content, &replicas) {
+        if let Err(reason) = receive::precheck_snapshot(&content, self.shared.config.store, &replicas) {
+            if receive::is_already_applied(&content, &replicas) {
                 // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,
                 // so that Raft's response tells the leader.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
@@ -343,27 +353,27 @@ impl StoreHandle {
     /// Returns the local replica's hash tree for the consistency check with this `id`. Returns `None` if it is not
     /// computed yet, or was already evicted.
     pub fn verified(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
-        self.shared.kept.of(region, id)
+        self.shared.recent_hashes.get(region, id)
     }
 
     /// Stores a replica's computed hash tree, so that `verified` can return it. Called by the hashing thread or the
     /// simulator.
     pub fn keep_verified(&self, verified: HashedReplica) {
-        self.shared.kept.keep(verified);
+        self.shared.recent_hashes.insert(verified);
     }
 
     /// Returns the store's metrics, after updating the gauges.
     pub fn metrics(&self) -> &Metrics {
         let counted = |r: &ReplicaStatus| ReplicaSample {
             region: r.view.region.id,
-            leads: r.view.role == Role::Leader,
-            asleep: r.view.asleep,
+            is_leader: r.view.role == Role::Leader,
+            hibernating: r.view.asleep,
             unapplied: r.committed.0.saturating_sub(r.applied.0),
         };
         let replicas: Vec<_> = self.statuses().iter().map(counted).collect();
         let (requests, messages) = self.shared.inbox.lengths();
-        let queues = [("requests", requests), ("messages", messages), ("unanswered", self.shared.waiting())];
-        self.shared.metrics.observe(&replicas, &queues);
+        let queues = [("requests", requests), ("messages", messages), ("unanswered", self.shared.pending_count())];
+        self.shared.metrics.update_gauges(&replicas, &queues);
         &self.shared.metrics
     }
 
@@ -406,7 +416,7 @@ impl StoreHandle {
         if let Some(epoch) = epoch {
             let target = Target { region, epoch, term: None };
             let change = AdminChange::Transfer(to);
-            let _ = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
+            let _ = self.shared.submit_request(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
         }
     }
 
@@ -442,7 +452,7 @@ impl StoreHandle {
     /// nor wakes hibernating regions, so the snapshot may be stale. The list is empty if the store is stopping or too
     /// busy.
     pub async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
-        let answer = match self.shared.ask(Event::Look) {
+        let answer = match self.shared.submit_request(Event::Look) {
             Ok(answer) => answer.await.ok(),
             Err(_) => None,
         };
@@ -479,7 +489,7 @@ impl StoreHandle {
     /// [`StoreHandle::statuses`] again. Lease renewals and changes in PD's own region do not count, because they happen
     /// constantly.
     pub fn changes(&self) -> u64 {
-        self.shared.replicas.changes()
+        self.shared.replicas.change_count()
     }
 
     /// Returns the approximate size of a key range on this store's disk, in bytes.
@@ -526,10 +536,10 @@ impl StoreHandle {
         }
         // Record merges before removals, so that callers are redirected to the target instead of getting
         // RegionNotFound.
-        effects.merged.drain(..).for_each(|(source, target)| self.shared.replicas.inherited(source, target));
+        effects.merged.drain(..).for_each(|(source, target)| self.shared.replicas.record_merge(source, target));
         effects.gone.drain(..).for_each(|region| self.shared.replicas.remove(region));
-        effects.resolved.drain(..).for_each(|(region, mark)| self.shared.replicas.told(region, mark));
-        self.shared.answer(std::mem::take(&mut effects.replies));
+        effects.resolved.drain(..).for_each(|(region, mark)| self.shared.replicas.record_resolved_ts(region, mark));
+        self.shared.deliver_replies(std::mem::take(&mut effects.replies));
         if let Some(score) = effects.slow_score {
             self.shared.metrics.slow_score.set(score.into());
         }
@@ -542,7 +552,7 @@ impl StoreHandle {
 
     /// Returns the error for a request to a region that has no replica here. If the region was merged into a local one,
     /// the error points the client to that region. Otherwise it is RegionNotFound.
-    fn not_here(&self, region: RegionId) -> RegionError {
+    fn no_replica_error(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.surviving_replica(region) {
             Some(heir) => heir.view().epoch_mismatch(),
             None => RegionError::region_not_found(region),
@@ -559,7 +569,7 @@ fn status(replica: &ReplicaShared) -> ReplicaStatus {
     }
 }
 
-fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
+fn rejection_error(reason: InboxRejection, region: RegionId) -> RegionError {
     match reason {
         InboxRejection::Full => RegionError::server_busy("the store's inbox", BUSY_BACKOFF_MS),
         InboxRejection::Closed => RegionError::region_not_found(region),
@@ -569,29 +579,29 @@ fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
 /// Returns whether a replica has the target's epoch, and is neither being merged nor installing a snapshot.
 fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> bool {
     view.region.epoch == target.epoch
-        && (!view.merging || config.has(Planted::ResolveMerging))
-        && (view.restorations.is_multiple_of(2) || config.has(Planted::ReadRestoring))
+        && (!view.merging || config.has_planted_bug(Planted::ResolveMerging))
+        && (view.restorations.is_multiple_of(2) || config.has_planted_bug(Planted::ReadRestoring))
 }
 
 /// Returns whether a replica is known to have applied every write that is visible at `at`.
 fn has_resolved(config: &StoreConfig, replica: &ReplicaShared, at: Timestamp) -> bool {
     let (reached, latest) = replica.resolved();
-    let up_to = if config.has(Planted::ReadUnapplied) { latest } else { reached };
+    let up_to = if config.has_planted_bug(Planted::ReadUnapplied) { latest } else { reached };
     up_to.is_some_and(|up_to| at <= up_to)
 }
 
 /// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
-fn check(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Result<(), RegionError> {
+fn check_leader(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Result<(), RegionError> {
     if view.role != Role::Leader || target.term.is_some_and(|term| term != view.term) {
         // If the caller's epoch is outdated, the new leader may be a peer that the caller does not know. So return
         // EpochMismatch, which carries the current peers, instead of NotLeader.
-        if moved_on(view.region.epoch, target.epoch) && !config.has(Planted::StaleEpoch) {
+        if is_newer_epoch(view.region.epoch, target.epoch) && !config.has_planted_bug(Planted::StaleEpoch) {
             return Err(view.epoch_mismatch());
         }
         let leader = view.leader.filter(|leader| leader.id != view.peer.id);
         return Err(RegionError::not_leader(view.region.id, leader, view.term));
     }
-    if target.epoch != view.region.epoch && !config.has(Planted::StaleEpoch) {
+    if target.epoch != view.region.epoch && !config.has_planted_bug(Planted::StaleEpoch) {
         return Err(view.epoch_mismatch());
     }
     if view.merging {

@@ -6,13 +6,17 @@ use super::ReplicaStatus;
 use crate::snapshot::SnapshotMeta;
 
 /// Returns whether the local replica has already applied everything in the snapshot.
-pub(super) fn is_here(content: &SnapshotMeta, replicas: &[ReplicaStatus]) -> bool {
+pub(super) fn is_already_applied(content: &SnapshotMeta, replicas: &[ReplicaStatus]) -> bool {
     let of_it = |replica: &&ReplicaStatus| replica.view.region.id == content.region.id;
     replicas.iter().find(of_it).is_some_and(|replica| content.position.index <= replica.applied)
 }
 
 /// Rejects a useless snapshot early, to save the transfer. The store checks again once the snapshot has arrived.
-pub(super) fn check(content: &SnapshotMeta, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
+pub(super) fn precheck_snapshot(
+    content: &SnapshotMeta,
+    store: StoreId,
+    replicas: &[ReplicaStatus],
+) -> Result<(), String> {
     let region = &content.region;
     if region.peer_on(store).is_none() {
         return Err(format!("{store} has no peer in {}", region.id));
@@ -25,7 +29,7 @@ pub(super) fn check(content: &SnapshotMeta, store: StoreId, replicas: &[ReplicaS
             }
             continue;
         }
-        crate::region::snapshot_is_newer(content, here, replica.applied)?;
+        crate::region::check_snapshot_is_newer(content, here, replica.applied)?;
     }
     Ok(())
 }

@@ -129,19 +129,19 @@ impl ReplicaShared {
         *self.view.write() = view.clone();
         self.changed.notify_waiters();
         if let Some(watched) = self.leadership.get() {
-            self.tell(watched);
+            self.notify_watchers(watched);
         }
         moved || followed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
     }
 
     /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
     /// concurrent calls cannot leave an older value in the channel.
-    fn tell(&self, watched: &watch::Sender<Leadership>) {
-        tell(watched, || Leadership::from(&*self.view()));
+    fn notify_watchers(&self, watched: &watch::Sender<Leadership>) {
+        send_leadership(watched, || Leadership::from(&*self.view()));
     }
 }
 
-fn tell(watched: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
+fn send_leadership(watched: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
     watched.send_if_modified(|now| {
         let leadership = leadership();
         std::mem::replace(now, leadership) != leadership
@@ -155,45 +155,45 @@ const SHARDS: usize = 64;
 type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
 
 /// All replicas of a store, by region.
-pub(crate) struct Replicas {
+pub(crate) struct ReplicaRegistry {
     shards: [ArcSwap<Shard>; SHARDS],
     /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
-    watched: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
+    leadership_watches: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
     /// Maps each region that was merged away since the store started to the region that took it over. Used to redirect
     /// requests.
-    heirs: Mutex<BTreeMap<RegionId, RegionId>>,
+    merged_into: Mutex<BTreeMap<RegionId, RegionId>>,
     /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
-    changes: AtomicU64,
+    change_count: AtomicU64,
     /// The regions that this store leads and that are not hibernating.
     led_awake: Mutex<BTreeSet<RegionId>>,
 }
 
-impl Replicas {
+impl ReplicaRegistry {
     fn new(seen: Vec<ReplicaObservation>) -> Self {
         let mut shards: [Shard; SHARDS] = std::array::from_fn(|_| Shard::new());
         let mut led_awake = BTreeSet::new();
         for seen in seen {
             let id = seen.view.region.id;
-            led_awake.extend(is_led_awake(&seen.view).then_some(id));
+            led_awake.extend(is_awake_leader(&seen.view).then_some(id));
             shards[shard(id)].insert(id, Arc::new(ReplicaShared::new(seen)));
         }
-        Replicas {
+        ReplicaRegistry {
             shards: shards.map(ArcSwap::from_pointee),
-            watched: Mutex::default(),
-            heirs: Mutex::default(),
-            changes: AtomicU64::new(1),
+            leadership_watches: Mutex::default(),
+            merged_into: Mutex::default(),
+            change_count: AtomicU64::new(1),
             led_awake: Mutex::new(led_awake),
         }
     }
 
     /// Returns the regions that this store leads and that are not hibernating, except PD's.
-    pub(crate) fn led_awake(&self) -> Vec<Arc<Region>> {
+    pub(crate) fn awake_leader_regions(&self) -> Vec<Arc<Region>> {
         let ids: Vec<RegionId> = self.led_awake.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
         ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view().region.clone())).collect()
     }
 
     /// Records a resolved timestamp that the region's leader has announced.
-    pub(crate) fn told(&self, region: RegionId, mark: ResolvedTsMark) {
+    pub(crate) fn record_resolved_ts(&self, region: RegionId, mark: ResolvedTsMark) {
         self.with(region, |replica| replica.resolved.lock().told(mark, replica.applied()));
     }
 
@@ -216,20 +216,20 @@ impl Replicas {
     }
 
     /// Returns a counter that grows whenever a replica changes, or is added or removed.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+    pub(crate) fn change_count(&self) -> u64 {
+        self.change_count.load(Ordering::Acquire)
     }
 
-    fn changed(&self) {
-        self.changes.fetch_add(1, Ordering::AcqRel);
+    fn bump_change_count(&self) {
+        self.change_count.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Publishes a replica's state after a batch of events, adding the replica if it is new.
     pub(crate) fn publish(&self, seen: ReplicaObservation) {
         let region = seen.view.region.id;
-        let awake = is_led_awake(&seen.view);
+        let awake = is_awake_leader(&seen.view);
         if let Some(existing) = self.get(region) {
-            if is_led_awake(&existing.view()) != awake {
+            if is_awake_leader(&existing.view()) != awake {
                 let mut led_regions = self.led_awake.lock();
                 if awake {
                     led_regions.insert(region)
@@ -240,29 +240,29 @@ impl Replicas {
             // Background tasks rescan all replicas whenever the change counter advances. PD's region changes
             // constantly, so it must not advance the counter.
             if existing.publish(seen) && region != PD_REGION {
-                self.changed();
+                self.bump_change_count();
             }
             return;
         }
         if awake {
             self.led_awake.lock().insert(region);
         }
-        let watched = self.watched.lock();
+        let watched = self.leadership_watches.lock();
         let replica = ReplicaShared::new(seen);
         if let Some(sender) = watched.get(&region) {
-            replica.tell(replica.leadership.get_or_init(|| sender.clone()));
+            replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
-        self.change(region, |shard| shard.insert(region, Arc::new(replica)));
+        self.update_shard(region, |shard| shard.insert(region, Arc::new(replica)));
     }
 
     /// Records that `source` was merged into `target`.
-    pub(crate) fn inherited(&self, source: RegionId, target: RegionId) {
-        self.heirs.lock().insert(source, target);
+    pub(crate) fn record_merge(&self, source: RegionId, target: RegionId) {
+        self.merged_into.lock().insert(source, target);
     }
 
     /// Returns the local replica of the region that `region` was merged into, following chains of merges.
     pub(crate) fn surviving_replica(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
-        let heirs = self.heirs.lock();
+        let heirs = self.merged_into.lock();
         while let Some(heir) = heirs.get(&region) {
             region = *heir;
             if let Some(replica) = self.get(region) {
@@ -273,7 +273,7 @@ impl Replicas {
     }
 
     /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
-    pub(crate) async fn settled(&self, region: RegionId) {
+    pub(crate) async fn wait_until_settled(&self, region: RegionId) {
         while let Some(replica) = self.get(region) {
             let mut changed = pin!(replica.changed.notified());
             changed.as_mut().enable();
@@ -292,39 +292,39 @@ impl Replicas {
     /// Removes a replica's published state, and notifies the callers that wait on or watch it.
     pub(crate) fn remove(&self, region: RegionId) {
         self.led_awake.lock().remove(&region);
-        let watched = self.watched.lock();
+        let watched = self.leadership_watches.lock();
         let removed = self.get(region);
-        self.change(region, |shard| shard.remove(&region));
+        self.update_shard(region, |shard| shard.remove(&region));
         removed.iter().for_each(|replica| replica.changed.notify_waiters());
         if let Some(sender) = watched.get(&region) {
-            tell(sender, || Leadership::NONE);
+            send_leadership(sender, || Leadership::NONE);
         }
     }
 
-    fn change(&self, region: RegionId, change: impl FnOnce(&mut Shard) -> Option<Arc<ReplicaShared>>) {
+    fn update_shard(&self, region: RegionId, change: impl FnOnce(&mut Shard) -> Option<Arc<ReplicaShared>>) {
         let place = &self.shards[shard(region)];
         let mut copy = Shard::clone(&place.load());
         change(&mut copy);
         place.store(Arc::new(copy));
-        self.changed();
+        self.bump_change_count();
     }
 
     /// Subscribes to a region's leadership as its local replica sees it, even if that replica does not exist yet.
     pub(crate) fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
-        let mut watched = self.watched.lock();
+        let mut watched = self.leadership_watches.lock();
         let replica = self.get(region);
         let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
         let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
         if let Some(replica) = replica {
             // Publish the leadership once more, in case it changed after `now` was read and before the replica had the
             // sender.
-            replica.tell(replica.leadership.get_or_init(|| sender.clone()));
+            replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
         sender.subscribe()
     }
 }
 
-fn is_led_awake(view: &ReplicaView) -> bool {
+fn is_awake_leader(view: &ReplicaView) -> bool {
     view.role == Role::Leader && !view.asleep
 }
 
@@ -338,14 +338,14 @@ pub(crate) struct Shared {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) clock: Arc<dyn MonotonicClock>,
     pub(crate) inbox: Inbox,
-    pub(crate) replicas: Replicas,
-    waiting: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
+    pub(crate) replicas: ReplicaRegistry,
+    pending_requests: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
     pub(crate) next_ticket: AtomicU64,
     /// The number of snapshots being received.
     pub(crate) receiving: AtomicUsize,
     pub(crate) metrics: Metrics,
     /// A cache of the Merkle trees that this store has computed for recent replica consistency checks.
-    pub(crate) kept: RecentHashes,
+    pub(crate) recent_hashes: RecentHashes,
     /// The term and the time of the first recent read of each region that the engine has failed.
     pub(crate) failed_reads: Mutex<BTreeMap<RegionId, (Term, Instant)>>,
 }
@@ -360,45 +360,45 @@ impl Shared {
         Shared {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
-            kept: RecentHashes::default(),
+            recent_hashes: RecentHashes::default(),
             failed_reads: Mutex::default(),
             config,
             engine,
             clock,
-            replicas: Replicas::new(replicas),
-            waiting: Mutex::default(),
+            replicas: ReplicaRegistry::new(replicas),
+            pending_requests: Mutex::default(),
             next_ticket: AtomicU64::new(1),
             receiving: AtomicUsize::new(0),
         }
     }
 
     /// Queues a request and returns the receiver of its answer, which fails if the store stops.
-    pub(crate) fn ask(
+    pub(crate) fn submit_request(
         &self,
         event: impl FnOnce(RequestId) -> Event,
     ) -> Result<oneshot::Receiver<RequestOutcome>, InboxRejection> {
         let ticket = RequestId(self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
-        self.waiting.lock().insert(ticket, sender);
+        self.pending_requests.lock().insert(ticket, sender);
         if let Err(reason) = self.inbox.push(event(ticket)) {
-            self.waiting.lock().remove(&ticket);
+            self.pending_requests.lock().remove(&ticket);
             return Err(reason);
         }
         Ok(receiver)
     }
 
     /// Returns the number of pending requests.
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting.lock().len()
+    pub(crate) fn pending_count(&self) -> usize {
+        self.pending_requests.lock().len()
     }
 
     /// Delivers answers to their waiting callers.
-    pub(crate) fn answer(&self, replies: Vec<(RequestId, RequestOutcome)>) {
+    pub(crate) fn deliver_replies(&self, replies: Vec<(RequestId, RequestOutcome)>) {
         if replies.is_empty() {
             return;
         }
         let senders: Vec<_> = {
-            let mut waiting = self.waiting.lock();
+            let mut waiting = self.pending_requests.lock();
             replies.into_iter().filter_map(|(ticket, answer)| Some((waiting.remove(&ticket)?, answer))).collect()
         };
         for (sender, answer) in senders {
@@ -410,6 +410,6 @@ impl Shared {
     /// Closes the inbox and fails all pending requests, whose outcome is then unknown.
     pub(crate) fn close(&self) {
         self.inbox.close();
-        self.waiting.lock().clear();
+        self.pending_requests.lock().clear();
     }
 }

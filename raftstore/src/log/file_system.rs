@@ -40,8 +40,8 @@ impl LogFileSystem {
         Ok(LogFile { path: path.into(), file, write_end: AtomicU64::new(0), ledger: self.0.clone() })
     }
 
-    fn forget(&self, path: &Path) -> io::Result<()> {
-        self.0.as_ref().map_or(Ok(()), |ledger| ledger.forget(path))
+    fn remove_from_ledger(&self, path: &Path) -> io::Result<()> {
+        self.0.as_ref().map_or(Ok(()), |ledger| ledger.remove_entry(path))
     }
 }
 
@@ -57,7 +57,7 @@ impl FileSystem for LogFileSystem {
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
-        self.forget(from.as_ref())?;
+        self.remove_from_ledger(from.as_ref())?;
         fs::rename(from, to.as_ref())?;
         sync_parent(to.as_ref())
     }
@@ -67,7 +67,7 @@ impl FileSystem for LogFileSystem {
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.forget(path.as_ref())?;
+        self.remove_from_ledger(path.as_ref())?;
         fs::remove_file(path)
     }
 
@@ -154,7 +154,7 @@ impl WriteExt for LogCursor {
 }
 
 /// Returns the defect of the first file in `directory` that is missing or shorter than its synced length.
-pub(super) fn missing_part(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
+pub(super) fn find_truncated_file(ledger: &SyncLedger, directory: &Path) -> io::Result<Option<String>> {
     for expected in ledger.files_in(directory) {
         let path = expected.path.display();
         match fs::metadata(&expected.path).map(|metadata| metadata.len()) {

@@ -37,9 +37,9 @@ const NO_REGION: u64 = 0;
 const SYNCED: &[u8] = b"s";
 
 /// Tells raft-engine where an entry keeps its index.
-struct Entries;
+struct EntryMessageExt;
 
-impl MessageExt for Entries {
+impl MessageExt for EntryMessageExt {
     type Entry = Entry;
     fn index(entry: &Entry) -> u64 {
         entry.index
@@ -65,11 +65,11 @@ impl FileLog {
     /// has the log open, or if the directory cannot be written.
     pub fn open_checked(directory: &Path, integrity: DamageDetection) -> Result<Self, LogError> {
         let DamageDetection { ledger, damage } = integrity;
-        crate::engine::writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
+        crate::engine::ensure_writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
         let place = directory.display();
         let file_error = |error: std::io::Error| LogError::Io(format!("{place}: {error}"));
         if let Some(ledger) = &ledger
-            && let Some(defect) = file_system::missing_part(ledger, directory).map_err(file_error)?
+            && let Some(defect) = file_system::find_truncated_file(ledger, directory).map_err(file_error)?
         {
             return Err(LogError::Corrupt(defect));
         }
@@ -91,7 +91,7 @@ impl FileLog {
         };
         let engine = std::panic::catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files)))
             .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
-            .map_err(|error| match io(error) {
+            .map_err(|error| match log_error(error) {
                 LogError::Corrupt(defect) => LogError::Corrupt(format!("{place}: {defect}")),
                 error if error.to_string().to_lowercase().contains("lock") => LogError::Directory(format!(
                     "{place} is in use by another process; stop it or choose another directory"
@@ -107,7 +107,7 @@ impl FileLog {
 
     /// Converts an error of a read, and reports it if it is damage.
     fn read_error(&self, error: raft_engine::Error) -> LogError {
-        let error = io(error);
+        let error = log_error(error);
         if matches!(error, LogError::Corrupt(_)) {
             self.damage.report(Severity::LostWrites, &error.to_string());
         }
@@ -120,7 +120,7 @@ impl FileLog {
     }
 }
 
-fn io(error: raft_engine::Error) -> LogError {
+fn log_error(error: raft_engine::Error) -> LogError {
     match error {
         raft_engine::Error::Corruption(text) => LogError::Corrupt(text),
         raft_engine::Error::Io(error) if error.kind() == ErrorKind::InvalidData => LogError::Corrupt(error.to_string()),
@@ -132,9 +132,9 @@ fn io(error: raft_engine::Error) -> LogError {
 }
 
 /// Runs a write or sync, and converts the panic of raft-engine 0.4 on a failed sync into an error.
-fn durably<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
+fn catch_sync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
     match std::panic::catch_unwind(AssertUnwindSafe(write)) {
-        Ok(written) => written.map(drop).map_err(io),
+        Ok(written) => written.map(drop).map_err(log_error),
         Err(panic) => Err(LogError::Io(format!("the disk did not take it: {}", crate::driver::panic_message(&*panic)))),
     }
 }
@@ -145,17 +145,17 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
         batch.add_command(region.0, Command::Clean);
         // The new log starts at `truncated`; the change's entries follow it.
         if let Some(begins) = change.truncated {
-            batch.put(region.0, TRUNCATED.to_vec(), position(begins)).map_err(io)?;
+            batch.put(region.0, TRUNCATED.to_vec(), position(begins)).map_err(log_error)?;
         }
     }
     if !change.entries.is_empty() {
-        batch.add_entries::<Entries>(region.0, &change.entries).map_err(io)?;
+        batch.add_entries::<EntryMessageExt>(region.0, &change.entries).map_err(log_error)?;
     }
     if let Some(hard_state) = &change.hard_state {
-        batch.put_message(region.0, HARD_STATE.to_vec(), hard_state).map_err(io)?;
+        batch.put_message(region.0, HARD_STATE.to_vec(), hard_state).map_err(log_error)?;
     }
     if let Some(truncated) = change.truncated.filter(|_| !change.removed) {
-        batch.put(region.0, TRUNCATED.to_vec(), position(truncated)).map_err(io)?;
+        batch.put(region.0, TRUNCATED.to_vec(), position(truncated)).map_err(log_error)?;
         batch.add_command(region.0, Command::Compact { index: truncated.index.0 + 1 });
     }
     Ok(())
@@ -167,12 +167,12 @@ impl LogEngine for FileLog {
         let hard_state = self
             .engine
             .get_message::<HardState>(region.0, HARD_STATE)
-            .map_err(io)?
+            .map_err(log_error)?
             .ok_or_else(|| LogError::Corrupt(format!("{region}: no hard state")))?;
         let last = match self.engine.last_index(region.0).filter(|&last| last > truncated.index.0) {
             None => truncated,
             Some(last) => {
-                let entry = self.engine.get_entry::<Entries>(region.0, last).map_err(|e| self.read_error(e))?;
+                let entry = self.engine.get_entry::<EntryMessageExt>(region.0, last).map_err(|e| self.read_error(e))?;
                 let entry = entry.ok_or_else(|| LogError::Corrupt(format!("{region}: last entry {last} is gone")))?;
                 Position { index: LogIndex(last), term: Term(entry.term) }
             }
@@ -184,7 +184,7 @@ impl LogEngine for FileLog {
         let mut hard_states = BTreeMap::new();
         for region in self.engine.raft_groups().into_iter().map(RegionId) {
             if self.truncated(region)?.is_none()
-                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE).map_err(io)?
+                && let Some(hard_state) = self.engine.get_message(region.0, HARD_STATE).map_err(log_error)?
             {
                 hard_states.insert(region, hard_state);
             }
@@ -206,7 +206,7 @@ impl LogEngine for FileLog {
         let missing =
             |reason: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {reason}"));
         let bytes = usize::try_from(max_bytes).ok();
-        match self.engine.fetch_entries_to::<Entries>(region.0, low.0, high.0, bytes, into) {
+        match self.engine.fetch_entries_to::<EntryMessageExt>(region.0, low.0, high.0, bytes, into) {
             Ok(0) => Err(missing("none found".into())),
             Ok(_) => Ok(()),
             Err(e @ (raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound)) => {
@@ -224,15 +224,15 @@ impl LogEngine for FileLog {
         if writes.is_empty() {
             return if sync { self.sync() } else { Ok(()) };
         }
-        durably(|| self.engine.write(&mut writes, sync))
+        catch_sync_panic(|| self.engine.write(&mut writes, sync))
     }
 
     fn sync(&self) -> Result<(), LogError> {
         // Write a dummy record to force a real sync, which reveals a hanging disk. raft-engine 0.4 skips the sync of an
         // empty batch.
         let mut writes = raft_engine::LogBatch::default();
-        writes.put(NO_REGION, SYNCED.to_vec(), Vec::new()).map_err(io)?;
-        durably(|| self.engine.write(&mut writes, true))
+        writes.put(NO_REGION, SYNCED.to_vec(), Vec::new()).map_err(log_error)?;
+        catch_sync_panic(|| self.engine.write(&mut writes, true))
     }
 
     fn purge(&self) -> Result<(), LogError> {

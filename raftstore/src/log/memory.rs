@@ -47,7 +47,7 @@ type Logs = BTreeMap<RegionId, Log>;
 
 #[derive(Default)]
 struct State {
-    now: Logs,
+    current_logs: Logs,
     /// The logs that would survive a crash; kept only when crashes are simulated.
     synced: Option<Logs>,
     unsynced: VecDeque<LogBatch>,
@@ -86,7 +86,9 @@ impl MemoryLog {
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.state.lock();
         let Some(synced) = &state.synced else {
-            return MemoryLog { state: Mutex::new(State { now: state.now.clone(), ..State::default() }) };
+            return MemoryLog {
+                state: Mutex::new(State { current_logs: state.current_logs.clone(), ..State::default() }),
+            };
         };
         let mut logs = synced.clone();
         for batch in state.unsynced.iter().take(surviving) {
@@ -95,7 +97,9 @@ impl MemoryLog {
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
         let (unsynced, synced_batches) = (VecDeque::new(), state.synced_batches);
-        MemoryLog { state: Mutex::new(State { now: logs.clone(), synced: Some(logs), unsynced, synced_batches }) }
+        MemoryLog {
+            state: Mutex::new(State { current_logs: logs.clone(), synced: Some(logs), unsynced, synced_batches }),
+        }
     }
 }
 
@@ -119,13 +123,13 @@ impl LogEngine for MemoryLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         let state = self.state.lock();
         // An uninitialised replica that waits for a snapshot has only a hard state, which does not count as a log.
-        let begun = state.now.get(&region).filter(|log| log.truncated != Position::default());
+        let begun = state.current_logs.get(&region).filter(|log| log.truncated != Position::default());
         Ok(begun.map(|log| LogState { hard_state: log.hard_state.clone(), truncated: log.truncated, last: log.last() }))
     }
 
     fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
         let state = self.state.lock();
-        let uninitialised = state.now.iter().filter(|(_, log)| log.truncated == Position::default());
+        let uninitialised = state.current_logs.iter().filter(|(_, log)| log.truncated == Position::default());
         Ok(uninitialised.map(|(region, log)| (*region, log.hard_state.clone())).collect())
     }
 
@@ -139,7 +143,7 @@ impl LogEngine for MemoryLog {
     ) -> Result<(), LogError> {
         let state = self.state.lock();
         let missing = || LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there"));
-        let log = state.now.get(&region).ok_or_else(missing)?;
+        let log = state.current_logs.get(&region).ok_or_else(missing)?;
         let skip = low.0.checked_sub(log.truncated.index.0 + 1).ok_or_else(missing)? as usize;
         let take = high.0.saturating_sub(low.0) as usize;
         if log.entries.len() < skip + take {
@@ -161,7 +165,7 @@ impl LogEngine for MemoryLog {
         if state.synced.is_some() {
             state.unsynced.push_back(batch.clone());
         }
-        write(&mut state.now, batch)?;
+        write(&mut state.current_logs, batch)?;
         drop(state);
         if sync { self.sync() } else { Ok(()) }
     }

@@ -11,9 +11,9 @@ use tracing::info;
 
 use super::{
     Replica, membership,
-    message::{self, DroppedMessage},
+    message::{self, DropReason},
     outbox::Outbox,
-    snapshot::{self, EndingReplica},
+    snapshot::{self, ReplicaToDestroy},
     truncate::{CATCHING_UP_TIMES, Truncation},
 };
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
 
 /// Checks that a received snapshot is newer than the local replica, whose metadata is `here` and whose applied index is
 /// `applied`. Fails with the reason if it is not.
-pub(crate) fn is_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
+pub(crate) fn check_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
     let (reported_epoch, known_epoch) = (content.region.epoch, here.epoch);
     if reported_epoch.conf_ver < known_epoch.conf_ver || reported_epoch.version < known_epoch.version {
         return Err(format!("its epoch is {reported_epoch}, this replica's is {known_epoch}"));
@@ -37,18 +37,18 @@ pub(crate) fn is_newer(content: &SnapshotMeta, here: &proto::Region, applied: Lo
 
 impl Replica {
     /// Starts building a snapshot if raft-rs asked for one that was not available.
-    pub(super) fn order_snapshot(&mut self, out: &mut Outbox) {
+    pub(super) fn request_snapshot_build(&mut self, out: &mut Outbox) {
         let peers = self.node.store().take_wants_snapshot();
-        let takes = |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full.contains(&peer.store));
-        if peers.into_iter().any(takes) && self.snapshots.wanted(self.applied.index, &mut out.snapshots) {
+        let takes = |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full_stores.contains(&peer.store));
+        if peers.into_iter().any(takes) && self.snapshots.request_build(self.applied.index, &mut out.snapshots) {
             self.node.mut_store().offer(None);
         }
     }
 
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
-    pub(crate) fn snapshot_made(&mut self, id: SnapshotId, result: Result<SnapshotMeta, String>, out: &mut Outbox) {
+    pub(crate) fn on_snapshot_built(&mut self, id: SnapshotId, result: Result<SnapshotMeta, String>, out: &mut Outbox) {
         let index = result.as_ref().ok().map(|content| content.position.index);
-        let may_send = self.snapshots.made(id, index, &mut out.snapshots);
+        let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshots);
         match result {
             Ok(content) if may_send => self.node.mut_store().offer(Some(content.to_raft())),
             Ok(_) => {}
@@ -59,8 +59,8 @@ impl Replica {
     /// Passes a MsgSnapshot to the snapshot transport, which also sends the files.
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
-        let sent = match self.envelope(message, now) {
-            Some((to, envelope)) if !out.snapshots.full.contains(&to) => {
+        let sent = match self.wrap_message(message, now) {
+            Some((to, envelope)) if !out.snapshots.full_stores.contains(&to) => {
                 self.snapshots.send(peer, to, envelope, &mut out.snapshots)
             }
             _ => false,
@@ -71,8 +71,8 @@ impl Replica {
     }
 
     /// Reports the outcome of a snapshot transfer to raft-rs.
-    pub(crate) fn snapshot_sent(&mut self, id: SnapshotId, peer: PeerId, outcome: Outcome) {
-        self.snapshots.sent(id, peer);
+    pub(crate) fn on_snapshot_sent(&mut self, id: SnapshotId, peer: PeerId, outcome: Outcome) {
+        self.snapshots.on_transfer_finished(id, peer);
         let (region, to) = (self.region.id.0, peer.0);
         let status = match outcome {
             Ok(()) => {
@@ -89,18 +89,18 @@ impl Replica {
 
     /// Passes a MsgSnapshot to raft-rs, once the snapshot's files have arrived. Returns whether the snapshot was
     /// accepted.
-    pub(crate) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) -> bool {
+    pub(crate) fn on_snapshot_received(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) -> bool {
         self.wake();
         let content = self.accept_snapshot(&arrived.message);
         let is_accepted = content.is_ok();
         match content {
-            Ok(content) => self.snapshots.accepted(content, arrived.folder),
+            Ok(content) => self.snapshots.on_accepted(content, arrived.folder),
             Err(reason) => {
                 info!(region = self.region.id.0, peer = self.peer.id.0, reason, "a snapshot is not taken");
-                out.snapshots.refuse(arrived.folder);
+                out.snapshots.discard_received(arrived.folder);
             }
         }
-        self.notice_changes(now, out);
+        self.handle_role_change(now, out);
         is_accepted
     }
 
@@ -111,17 +111,17 @@ impl Replica {
         if message.to != self.peer.id.0 || own_peer.is_none() || sender.is_none() {
             return Err("it is not between peers of its region".into());
         }
-        is_newer(&content, &self.region, self.applied.index)?;
-        if self.snapshots.incoming() {
+        check_newer(&content, &self.region, self.applied.index)?;
+        if self.snapshots.is_installing() {
             return Err("another one is being taken".into());
         }
-        if self.is_silenced() && content.region.epoch.version == self.region.epoch.version {
+        if self.has_prepared_merge() && content.region.epoch.version == self.region.epoch.version {
             return Err("this replica waits for its end by a merge".into());
         }
-        if self.gate().is_some() || self.merge_first(content.merges.absorbed) {
+        if self.commit_merge_wait().is_some() || self.needs_merge_before_snapshot(content.merges.absorbed) {
             return Err("this replica has a merge to apply first".into());
         }
-        if self.leads() && message.term <= self.node.raft.term {
+        if self.is_leader() && message.term <= self.node.raft.term {
             return Err("this replica leads".into());
         }
         let index = content.position.index.0;
@@ -135,10 +135,11 @@ impl Replica {
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
-        let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
+        let still =
+            self.applied.index == self.writes.applying_index && self.writes.held_ready <= self.writes.persisted_ready;
         let (raft, own_region) = (self.node.raft.hard_state(), &self.region);
-        let task = |content: SnapshotMeta, folder, ending: &[EndingReplica]| {
-            let away = |e: &EndingReplica| MergedSource { region: e.region.id, tombstone: e.tombstone };
+        let task = |content: SnapshotMeta, folder, ending: &[ReplicaToDestroy]| {
+            let away = |e: &ReplicaToDestroy| MergedSource { region: e.region.id, tombstone: e.tombstone };
             let ranges =
                 [&own_region.range, &content.region.range].into_iter().chain(ending.iter().map(|e| &e.region.range));
             InstallTask {
@@ -149,35 +150,35 @@ impl Replica {
                 folder,
             }
         };
-        self.snapshots.blocks(still, task, &mut out.snapshots)
+        self.snapshots.blocks_ready(still, task, &mut out.snapshots)
     }
 
     /// Records that the snapshot is installed. Returns the merged-away regions whose replicas it destroyed.
-    pub(crate) fn snapshot_taken(&mut self) -> Vec<RegionId> {
-        self.snapshots.taken()
+    pub(crate) fn on_snapshot_installed(&mut self) -> Vec<RegionId> {
+        self.snapshots.on_installed()
     }
 
     /// Registers the merged-away local replicas to destroy when the accepted snapshot is installed.
-    pub(crate) fn end_with_snapshot(&mut self, ending: Vec<EndingReplica>) {
-        self.snapshots.end_with(ending);
+    pub(crate) fn destroy_on_install(&mut self, ending: Vec<ReplicaToDestroy>) {
+        self.snapshots.destroy_on_install(ending);
     }
 
     /// Called when this replica is removed before it could install its pending snapshot. The installation would have
     /// destroyed the local replicas of regions that were merged into this one. Returns those replicas, so that the
     /// caller can destroy them instead.
-    pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
-        self.snapshots.abandon_ending()
+    pub(crate) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
+        self.snapshots.take_replicas_to_destroy()
     }
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
-    pub(crate) fn is_still(&self) -> bool {
-        self.applied.index == self.writes.applying && !self.snapshots.incoming()
+    pub(crate) fn is_quiescent(&self) -> bool {
+        self.applied.index == self.writes.applying_index && !self.snapshots.is_installing()
     }
 
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
     /// metadata.
     pub(super) fn restart_log(&mut self, number: u64) {
-        let SnapshotMeta { position, region, merges, .. } = self.snapshots.ready(number);
+        let SnapshotMeta { position, region, merges, .. } = self.snapshots.record_ready_number(number);
         info!(
             region = region.id.0,
             peer = self.peer.id.0,
@@ -185,7 +186,7 @@ impl Replica {
             epoch = %region.epoch,
             "a snapshot was taken"
         );
-        self.node.mut_store().restart(position, membership::conf_state(&region));
+        self.node.mut_store().reset_to_snapshot(position, membership::conf_state(&region));
         self.truncation = Truncation::new(self.config.log, position, position.index);
         self.peer = region.peer(self.peer.id).unwrap_or(self.peer);
         self.region = Arc::new(region);
@@ -194,9 +195,9 @@ impl Replica {
 
     /// Called when the log writes up to the raft-rs `Ready` with this `number` are durable. If that completes a
     /// snapshot installation, reports the snapshot to raft-rs as applied.
-    pub(super) fn snapshot_persisted(&mut self, number: u64) {
-        if let Some(position) = self.snapshots.persisted(number) {
-            (self.applied, self.writes.applying) = (position, position.index);
+    pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
+        if let Some(position) = self.snapshots.on_persisted(number) {
+            (self.applied, self.writes.applying_index) = (position, position.index);
             self.node.advance_apply_to(position.index.0);
         }
     }
@@ -215,14 +216,14 @@ impl Replica {
         }
         let last = self.node.store().last().index;
         let needed = least(true).min(self.snapshots.log_needed_from().unwrap_or(last));
-        let away = self.truncation.excess(last, 1).map(|middle| middle.min(needed));
-        let anyone = self.truncation.excess(last, CATCHING_UP_TIMES);
+        let away = self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed));
+        let anyone = self.truncation.midpoint_if_oversized(last, CATCHING_UP_TIMES);
         [Some(least(false)), away, anyone].into_iter().flatten().max().unwrap_or_default()
     }
 
     /// Rejects a MsgSnapshot that arrives among ordinary Raft messages, and so without its files. A stale snapshot is
     /// let through, because raft-rs does not install it and only responds with this replica's log position.
-    pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), DroppedMessage> {
+    pub(super) fn reject_inline_snapshot(&self, message: &Message) -> Result<(), DropReason> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
         }
@@ -230,25 +231,25 @@ impl Replica {
         let is_known = at.index < log.committed || log.match_term(at.index, at.term);
         match at.index <= self.applied.index.0 && is_known {
             true => Ok(()),
-            false => Err(DroppedMessage("a snapshot without its files")),
+            false => Err(DropReason("a snapshot without its files")),
         }
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
-    pub(crate) fn arriving(&self) -> Option<&proto::Region> {
-        self.snapshots.arriving()
+    pub(crate) fn installing_region(&self) -> Option<&proto::Region> {
+        self.snapshots.installing_region()
     }
 
     /// Returns whether a snapshot is being installed. The replica cannot be destroyed until that is done.
-    pub(crate) fn is_taking_snapshot(&self) -> bool {
-        self.snapshots.busy()
+    pub(crate) fn is_installing_snapshot(&self) -> bool {
+        self.snapshots.is_install_running()
     }
 
     /// Returns whether the replica may campaign. It may not while it installs a snapshot. A sole voter, which elects
     /// itself at once, must also wait until its entries are persisted, or raft-rs panics.
-    pub(super) fn may_stand(&self) -> bool {
+    pub(super) fn can_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let durable = !self.is_sole_voter() || log.last_index() == log.persisted;
-        (!self.snapshots.incoming() && durable) || self.node.raft.state == StateRole::Leader
+        (!self.snapshots.is_installing() && durable) || self.node.raft.state == StateRole::Leader
     }
 }

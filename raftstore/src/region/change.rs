@@ -1,7 +1,7 @@
 //! Region changes from request to answer: splits, merges, membership changes and leader transfers, one at a time.
 //!
 //! This module only decides whether to propose a change. The region changes when the entry is applied
-//! ([`crate::apply`]), and the result comes back through [`Replica::region_changed`].
+//! ([`crate::apply`]), and the result comes back through [`Replica::on_region_changed`].
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -13,7 +13,7 @@ use tracing::{debug, info};
 use super::{
     Replica,
     leader_transfer::{LAG_ENTRIES, PendingLeaderTransfer, Stage},
-    membership::{self, Step},
+    membership::{self, ConfChangeStep},
     merge::{MergeProgress, PreparedMerge},
     outbox::{Outbox, Removal},
     propose::Replies,
@@ -36,7 +36,7 @@ pub(super) struct Changes {
     under_way: Option<PendingChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
     split_off: Arc<[Arc<Region>]>,
-    pub(super) merging: MergeProgress,
+    pub(super) merge_progress: MergeProgress,
 }
 
 enum PendingChange {
@@ -46,7 +46,7 @@ enum PendingChange {
     },
     Peers {
         ticket: RequestId,
-        steps: VecDeque<Step>,
+        steps: VecDeque<ConfChangeStep>,
     },
     /// A merge of this region into `into`, pending until it commits or rolls back. `position` is that of the
     /// PrepareMerge entry, or `None` until that is proposed.
@@ -97,7 +97,7 @@ impl Changes {
 
     /// Returns whether a split or PrepareMerge is committed but not applied. The lease must not be renewed then,
     /// because another store may soon lead some of the region's keys.
-    pub(super) fn splits_between(&self, applied: LogIndex, committed: LogIndex) -> bool {
+    pub(super) fn has_unapplied_range_change(&self, applied: LogIndex, committed: LogIndex) -> bool {
         let position = match &self.under_way {
             Some(PendingChange::Split { position, .. }) => Some(*position),
             Some(PendingChange::Merge { position, .. }) => *position,
@@ -106,43 +106,43 @@ impl Changes {
         position.is_some_and(|position| applied < position.index && position.index <= committed)
     }
 
-    pub(super) fn merge_begins(&mut self, ticket: RequestId, into: Box<Region>) {
+    pub(super) fn set_pending_merge(&mut self, ticket: RequestId, into: Box<Region>) {
         self.under_way = Some(PendingChange::Merge { ticket, into, position: None });
     }
 
     /// Returns the target region of a requested merge whose PrepareMerge entry is not proposed yet.
-    pub(super) fn merge_waits(&self) -> Option<&Region> {
+    pub(super) fn unproposed_merge_target(&self) -> Option<&Region> {
         match &self.under_way {
             Some(PendingChange::Merge { into, position: None, .. }) => Some(into),
             _ => None,
         }
     }
 
-    pub(super) fn merge_is_proposed(&mut self, at: Position) {
+    pub(super) fn mark_merge_proposed(&mut self, at: Position) {
         if let Some(PendingChange::Merge { position, .. }) = &mut self.under_way {
             *position = Some(at);
         }
     }
 
     /// Answers the caller that waits for this region's merge, if there is one.
-    pub(super) fn merge_ends(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+    pub(super) fn finish_merge(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         if let Some(PendingChange::Merge { ticket, .. }) = self.under_way {
             self.under_way = None;
             answer(&mut out.replies, ticket, result);
         }
     }
 
-    pub(super) fn absorption_begins(&mut self, position: Position) {
+    pub(super) fn set_pending_commit_merge(&mut self, position: Position) {
         self.under_way = Some(PendingChange::Absorb { position });
     }
 
     /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
-    pub(super) fn absorbs(&self) -> bool {
+    pub(super) fn is_committing_merge(&self) -> bool {
         matches!(self.under_way, Some(PendingChange::Absorb { .. }))
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
-    pub(super) fn leadership_lost(&mut self, doubt_ticks: u32, replies: &mut Replies) {
+    pub(super) fn on_leadership_lost(&mut self, doubt_ticks: u32, replies: &mut Replies) {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
@@ -153,7 +153,7 @@ impl Changes {
     }
 
     /// Fails all pending changes, because the replica is being removed.
-    pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
+    pub(super) fn fail_all(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown(doubt.into())));
         }
@@ -162,24 +162,30 @@ impl Changes {
         }
     }
 
-    pub(super) fn is_under_way(&self) -> bool {
+    pub(super) fn has_region_change(&self) -> bool {
         self.under_way.is_some()
     }
 
-    pub(super) fn any(&self) -> bool {
-        self.under_way.is_some() || self.leader_transfer.is_some() || self.merging.any()
+    pub(super) fn has_pending(&self) -> bool {
+        self.under_way.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
     }
 }
 
 impl Replica {
     /// Starts a requested split, merge, membership change or leader transfer, or answers with a refusal. For a merge,
     /// `neighbour` is the region to merge into, as its replica on this store knows it.
-    pub(crate) fn admin(&mut self, now: Instant, request: AdminRequest, neighbour: Option<&Region>, out: &mut Outbox) {
+    pub(crate) fn handle_admin(
+        &mut self,
+        now: Instant,
+        request: AdminRequest,
+        neighbour: Option<&Region>,
+        out: &mut Outbox,
+    ) {
         self.wake();
         let AdminRequest { ticket, target, change } = request;
         let begun = self.check_target(&target).map_err(AdminError::from).and_then(|()| match change {
             AdminChange::Split(at) => self.begin_split(ticket, &at, out),
-            AdminChange::Peers(changes) => self.begin_peers(now, ticket, &changes),
+            AdminChange::Peers(changes) => self.begin_membership_change(now, ticket, &changes),
             AdminChange::Transfer(to) => self.begin_leader_transfer(ticket, to),
             AdminChange::Merge(into) => self.begin_merge(now, ticket, into, neighbour, out),
         });
@@ -187,14 +193,14 @@ impl Replica {
             debug!(region = self.region.id.0, peer = self.peer.id.0, %error, "a change of the region is refused");
             answer(&mut out.replies, ticket, Err(error));
         }
-        self.notice_changes(now, out);
+        self.handle_role_change(now, out);
     }
 
     /// Checks that a region change may start: the leader has applied an entry of its own term, and no other change or
     /// leader transfer is in progress.
-    pub(super) fn check_quiet(&self) -> Result<(), AdminError> {
+    pub(super) fn check_no_pending_change(&self) -> Result<(), AdminError> {
         let (id, raft) = (self.region.id, &self.node.raft);
-        if self.changes.merging.any() {
+        if self.changes.merge_progress.is_active() {
             return Err(refused(format!("{id} is being merged")));
         }
         if !raft.apply_to_current_term() {
@@ -210,7 +216,7 @@ impl Replica {
     }
 
     fn begin_split(&mut self, ticket: RequestId, at: &[NewRegion], out: &mut Outbox) -> Result<(), AdminError> {
-        self.check_quiet()?;
+        self.check_no_pending_change()?;
         split::plan(&self.region, at).map_err(AdminError::Refused)?;
         // Queued proposals were accepted for the old range, so propose them before the split.
         self.propose_waiting(out);
@@ -223,14 +229,19 @@ impl Replica {
         Ok(())
     }
 
-    fn begin_peers(&mut self, now: Instant, ticket: RequestId, changes: &[PeerChange]) -> Result<(), AdminError> {
-        self.check_quiet()?;
-        let steps = membership::steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
+    fn begin_membership_change(
+        &mut self,
+        now: Instant,
+        ticket: RequestId,
+        changes: &[PeerChange],
+    ) -> Result<(), AdminError> {
+        self.check_no_pending_change()?;
+        let steps = membership::plan_steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
         let voters_change = steps.iter().find(|step| step.is_joint());
         if let Some(step) = voters_change {
-            self.check_promoted(now, step)?;
+            self.check_learners_caught_up(now, step)?;
             if !self.has_just_woken() {
-                self.check_living(now, step)?;
+                self.check_quorum_alive(now, step)?;
             }
         }
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
@@ -239,7 +250,7 @@ impl Replica {
     }
 
     /// Checks that the learners to be promoted have data and have caught up.
-    fn check_promoted(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
+    fn check_learners_caught_up(&self, now: Instant, step: &ConfChangeStep) -> Result<(), AdminError> {
         let id = self.region.id;
         let progress = self.progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
@@ -262,15 +273,15 @@ impl Replica {
     }
 
     /// Checks that a quorum of the voters after the change is alive.
-    fn check_living(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
+    fn check_quorum_alive(&self, now: Instant, step: &ConfChangeStep) -> Result<(), AdminError> {
         let (id, progress) = (self.region.id, self.progress(now));
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let peers = step.peers_after(&self.region);
-        let voters: Vec<_> = membership::voters_to_be(&peers).collect();
+        let voters: Vec<_> = membership::incoming_voters(&peers).collect();
         // Do not count a peer that waits for a snapshot as alive, because it cannot acknowledge entries yet.
         let counts = |p: &PeerProgress| p.active && !p.needs_snapshot;
         let alive = voters.iter().filter(|&&voter| progress_of(voter).is_some_and(counts)).count();
-        if alive <= voters.len() / 2 && !self.config.has(Planted::RemoveBelowQuorum) {
+        if alive <= voters.len() / 2 && !self.config.has_planted_bug(Planted::RemoveBelowQuorum) {
             let (voters, needed) = (voters.len(), voters.len() / 2 + 1);
             return Err(refused(format!(
                 "{id} would have {voters} voters of which {alive} answer and have its data: {needed} are needed"
@@ -282,10 +293,10 @@ impl Replica {
     /// Proposes the next step of a membership change, once the previous step is applied. Also leaves a joint
     /// configuration, even one that an earlier leader entered.
     pub(super) fn drive_membership(&mut self, now: Instant, out: &mut Outbox) {
-        if !self.leads() || !self.node.raft.apply_to_current_term() || self.node.raft.has_pending_conf() {
+        if !self.is_leader() || !self.node.raft.apply_to_current_term() || self.node.raft.has_pending_conf() {
             return;
         }
-        if self.is_silenced() {
+        if self.has_prepared_merge() {
             return;
         }
         if membership::is_joint(&self.region) {
@@ -298,13 +309,13 @@ impl Replica {
             return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
         };
         if step.is_joint() {
-            let living = self.check_living(now, &step);
+            let living = self.check_quorum_alive(now, &step);
             if living.is_err() && self.has_just_woken() {
                 // A leader that has just left hibernation does not know yet which peers are alive. Wait for their
                 // responses to the next heartbeat.
                 return;
             }
-            if let Err(error) = self.check_promoted(now, &step).and(living) {
+            if let Err(error) = self.check_learners_caught_up(now, &step).and(living) {
                 return self.end_membership(Err(error), out);
             }
         }
@@ -339,7 +350,7 @@ impl Replica {
     }
 
     /// Handles an applied entry that changed the region, or whose change was refused at apply.
-    pub(super) fn region_changed(
+    pub(super) fn on_region_changed(
         &mut self,
         position: Position,
         change: Result<RegionChange, RegionError>,
@@ -352,18 +363,23 @@ impl Replica {
                 let all = regions.iter().map(|r| Region::clone(r)).collect();
                 self.answer_change(position, Ok(all), out);
             }
-            Ok(RegionChange::Merge { region, step }) => self.merge_goes_on(position, region, step, out),
+            Ok(RegionChange::Merge { region, step }) => self.on_merge_step_applied(position, region, step, out),
             Ok(RegionChange::Peers { region, change }) => {
                 let applied = self.node.apply_conf_change(&change).expect("what is committed is a step from here");
                 let expected = membership::conf_state(&region);
                 assert!(
-                    membership::same(&applied, &expected),
+                    membership::is_same_conf_state(&applied, &expected),
                     "{}: Raft goes by {applied:?}, the region says {expected:?}",
                     region.id
                 );
                 if region.peer(self.peer.id).is_none() {
                     let reason = "an entry ended its membership";
-                    out.removed.push(Removal { region: region.id, epoch: region.epoch, reason, merged: None });
+                    out.pending_removals.push(Removal {
+                        region: region.id,
+                        epoch: region.epoch,
+                        reason,
+                        merged_into: None,
+                    });
                 }
                 self.set_region(region);
             }
@@ -393,29 +409,29 @@ impl Replica {
         }
     }
 
-    fn merge_goes_on(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
-        let mut record = self.changes.merging.record.clone();
+    fn on_merge_step_applied(&mut self, position: Position, region: Arc<Region>, step: MergeStep, out: &mut Outbox) {
+        let mut record = self.changes.merge_progress.record.clone();
         match step {
             MergeStep::Prepared { into } => {
                 record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
                 self.set_region(region);
-                self.changes.merging.set_merge_record(record);
+                self.changes.merge_progress.set_merge_record(record);
                 // Fail pending reads, because a region that is being merged away serves none.
                 let error = self.epoch_mismatch();
-                self.reads.fail(&error, &mut out.replies);
+                self.reads.fail_all(&error, &mut out.replies);
                 self.node.skip_bcast_commit(true);
             }
             MergeStep::RolledBack => {
                 record.prepared = None;
                 self.set_region(region);
-                self.changes.merging.set_merge_record(record);
+                self.changes.merge_progress.set_merge_record(record);
                 let reason = "the target had changed, or too few peers were there in time: all is as before";
-                self.changes.merge_ends(Err(refused(reason)), out);
+                self.changes.finish_merge(Err(refused(reason)), out);
             }
             MergeStep::Absorbed { .. } => {
                 record.absorbed = position;
                 self.set_region(region.clone());
-                self.changes.merging.set_merge_record(record);
+                self.changes.merge_progress.set_merge_record(record);
                 self.answer_change(position, Ok(Vec::new()), out);
             }
             MergeStep::Abandoned => {
@@ -432,7 +448,7 @@ impl Replica {
             self.peer = peer;
         }
         if region.epoch.version != self.region.epoch.version {
-            self.snapshots.outdate();
+            self.snapshots.mark_outdated();
             self.node.mut_store().offer(None);
         }
         self.region = region;
@@ -445,7 +461,7 @@ impl Replica {
 
     fn begin_leader_transfer(&mut self, ticket: RequestId, store: StoreId) -> Result<(), AdminError> {
         let id = self.region.id;
-        self.check_quiet()?;
+        self.check_no_pending_change()?;
         let peer = self.region.peer_on(store).ok_or_else(|| refused(format!("{id} has no peer on {store}")))?;
         if peer.id == self.peer.id {
             return Err(refused(format!("{store} leads {id} already")));
@@ -482,7 +498,7 @@ impl Replica {
                 }
             }
             Stage::HandedToRaft => {
-                if self.leads() && self.node.raft.lead_transferee.is_none() {
+                if self.is_leader() && self.node.raft.lead_transferee.is_none() {
                     self.end_leader_transfer(Err(refused(format!("{to} on {store} did not take over in time"))), out);
                 }
             }
@@ -532,7 +548,7 @@ impl Replica {
                 matched: LogIndex(progress.matched),
                 active: peer == self.peer.id
                     || progress.recent_active
-                    || self.lease.heard_within(peer, now, self.config.election_timeout()),
+                    || self.lease.has_acked_within(peer, now, self.config.election_timeout()),
                 needs_snapshot: progress.state == ProgressState::Snapshot || progress.matched < cut,
             }
         });

@@ -33,20 +33,20 @@ pub(super) struct ElectionState {
 
 /// The state that decides when a replica campaigns and whether it may vote.
 pub(super) struct Election {
-    ticks: u32,
+    election_ticks: u32,
     /// The state of a seeded random generator, so that runs are repeatable.
-    random: u64,
+    rng_state: u64,
     timeout: usize,
     drawn_for: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
     /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
     /// first peer of each region.
-    eager: bool,
+    campaign_eagerly: bool,
     /// The number of consecutive ticks for which the replica has postponed its campaign.
-    waited: u32,
+    postponed_ticks: u32,
     /// The last observed leadership state: (is leader, term).
-    pub(super) led: (bool, Term),
+    pub(super) last_leadership: (bool, Term),
     /// Whether the replica stepped down as leader because it lost its quorum, and has heard of no new leader since.
     pub(super) lost_quorum: bool,
 }
@@ -59,21 +59,21 @@ impl Election {
         let silent_ticks = if fresh { 0 } else { ticks };
         let leadership = (false, Term::default());
         Election {
-            ticks,
-            random: seed,
+            election_ticks: ticks,
+            rng_state: seed,
             timeout: 0,
             drawn_for: None,
             silent_ticks,
-            eager,
-            waited: 0,
-            led: leadership,
+            campaign_eagerly: eager,
+            postponed_ticks: 0,
+            last_leadership: leadership,
             lost_quorum: false,
         }
     }
 
     /// Starts the period without votes again, as after a restart.
     pub(super) fn withhold_votes(&mut self) {
-        self.silent_ticks = self.ticks;
+        self.silent_ticks = self.election_ticks;
     }
 
     /// Counts down the period after a restart in which the replica must not vote.
@@ -83,23 +83,23 @@ impl Election {
 
     /// Returns whether the replica restarted less than an election timeout ago. It must not vote then, because before
     /// the crash it may have acknowledged the heartbeat that a leader's lease rests on.
-    pub(super) fn silent(&self) -> bool {
+    pub(super) fn is_in_restart_vote_delay(&self) -> bool {
         self.silent_ticks > 0
     }
 
     /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
     /// first leader of each region does so until the region has a leader.
-    pub(super) fn stands_eagerly(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
-        self.eager &= term <= INITIAL.term && !leader_known;
-        self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
+    pub(super) fn campaigns_immediately(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
+        self.campaign_eagerly &= term <= INITIAL.term && !leader_known;
+        self.campaign_eagerly && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
     /// Returns whether a replica on a full or hanging disk should postpone its campaign for another tick, so that a
     /// healthier voter can win. `due` tells whether its election timer has expired. It postpones for at most one
     /// election timeout.
-    pub(super) fn waits_for_others(&mut self, due: bool) -> bool {
-        self.waited = if due { self.waited + 1 } else { 0 };
-        due && self.waited <= self.ticks
+    pub(super) fn postpones_campaign(&mut self, due: bool) -> bool {
+        self.postponed_ticks = if due { self.postponed_ticks + 1 } else { 0 };
+        due && self.postponed_ticks <= self.election_ticks
     }
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
@@ -107,10 +107,10 @@ impl Election {
     pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, standing: ElectionState) -> usize {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
-            self.random = mix(self.random.wrapping_add(standing.term.0));
-            let turn = campaign_delay(region, own_peer_id, standing, self.ticks, self.random);
+            self.rng_state = mix(self.rng_state.wrapping_add(standing.term.0));
+            let turn = campaign_delay(region, own_peer_id, standing, self.election_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
-            self.timeout = (self.ticks + 1 + turn).min(2 * self.ticks - 1) as usize;
+            self.timeout = (self.election_ticks + 1 + turn).min(2 * self.election_ticks - 1) as usize;
         }
         self.timeout
     }
@@ -218,10 +218,10 @@ mod tests {
     fn silence_lasts_one_election_timeout() {
         let mut election = Election::new(3, 1, false, false);
         for _ in 0..3 {
-            assert!(election.silent());
+            assert!(election.is_in_restart_vote_delay());
             election.tick();
         }
-        assert!(!election.silent());
-        assert!(!Election::new(3, 1, true, false).silent());
+        assert!(!election.is_in_restart_vote_delay());
+        assert!(!Election::new(3, 1, true, false).is_in_restart_vote_delay());
     }
 }

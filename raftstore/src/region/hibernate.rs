@@ -26,7 +26,7 @@ const IDLE_ELECTIONS: u32 = 2;
 /// A replica's hibernation state.
 #[derive(Default)]
 pub(super) struct Hibernation {
-    asleep: bool,
+    hibernating: bool,
     /// When this follower began to hibernate; `None` once it has heard from the leader again. If the leader's store
     /// fails, the election timeout is counted from this time.
     quiet_since: Option<Instant>,
@@ -52,13 +52,13 @@ impl Hibernation {
 
 impl Replica {
     /// Returns whether the replica hibernates, and so needs no ticks.
-    pub(crate) fn is_asleep(&self) -> bool {
-        self.hibernation.asleep
+    pub(crate) fn is_hibernating(&self) -> bool {
+        self.hibernation.hibernating
     }
 
     /// Wakes the replica, and restarts its idle count.
     pub(super) fn wake(&mut self) {
-        if self.is_asleep() && self.leads() {
+        if self.is_hibernating() && self.is_leader() {
             // Give peers a full timeout to respond, and forget which of them were active before hibernation.
             self.node.raft.election_elapsed = 0;
             self.hibernation.grace_ticks = self.config.election_ticks;
@@ -80,8 +80,8 @@ impl Replica {
     fn is_idle(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let (last, applied) = (log.last_index(), self.applied.index.0);
-        let settled = log.committed == last && applied == last && self.writes.held <= self.writes.persisted;
-        let has_requests = self.proposals.any() || self.reads.len() > 0 || self.changes.any();
+        let settled = log.committed == last && applied == last && self.writes.held_ready <= self.writes.persisted_ready;
+        let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
         let changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
         settled
             && !has_requests
@@ -93,7 +93,7 @@ impl Replica {
     }
 
     /// Whether every peer has all of the log.
-    fn all_are_level(&self) -> bool {
+    fn are_all_peers_caught_up(&self) -> bool {
         let last = self.node.raft.raft_log.last_index();
         self.node.raft.prs().iter().all(|(_, progress)| progress.matched == last)
     }
@@ -102,41 +102,41 @@ impl Replica {
     /// enough and all other peers have agreed to hibernate.
     pub(super) fn tick_idle(&mut self) {
         self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
-        if !self.config.hibernates || !self.leads() || !self.is_idle() || !self.all_are_level() {
+        if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
             self.hibernation.end();
             return;
         }
         self.hibernation.idle_ticks += 1;
         let others = self.region.peers.iter().filter(|p| p.id != self.peer.id);
-        if self.wants_sleep() && others.clone().all(|p| self.hibernation.agreed.contains(&p.id)) {
+        if self.wants_to_hibernate() && others.clone().all(|p| self.hibernation.agreed.contains(&p.id)) {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
-            self.hibernation.asleep = true;
+            self.hibernation.hibernating = true;
         }
     }
 
-    fn wants_sleep(&self) -> bool {
+    fn wants_to_hibernate(&self) -> bool {
         self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
     }
 
     /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the
     /// follower to hibernate, and on the response it confirms that.
-    pub(super) fn says_sleep(&self, kind: MessageType) -> bool {
+    pub(super) fn needs_hibernate_flag(&self, kind: MessageType) -> bool {
         match kind {
-            MessageType::MsgHeartbeat => self.leads() && self.wants_sleep(),
-            MessageType::MsgHeartbeatResponse => self.is_asleep(),
+            MessageType::MsgHeartbeat => self.is_leader() && self.wants_to_hibernate(),
+            MessageType::MsgHeartbeatResponse => self.is_hibernating(),
             _ => false,
         }
     }
 
     /// Wakes the replica for a message of the current term, unless the message is part of the hibernation handshake.
-    pub(super) fn disturbed_by(&mut self, envelope: &wire::RaftMessage, kind: MessageType, from: PeerId) {
+    pub(super) fn wake_on_message(&mut self, envelope: &wire::RaftMessage, kind: MessageType, from: PeerId) {
         match kind {
-            MessageType::MsgHeartbeatResponse if self.leads() => {
+            MessageType::MsgHeartbeatResponse if self.is_leader() => {
                 match envelope.sleeps {
                     true => drop(self.hibernation.agreed.insert(from)),
                     // This follower is awake: it missed the request to hibernate, or was woken. So the leader must wake
                     // too.
-                    false if self.is_asleep() => self.wake(),
+                    false if self.is_hibernating() => self.wake(),
                     false => drop(self.hibernation.agreed.remove(&from)),
                 }
             }
@@ -147,11 +147,13 @@ impl Replica {
 
     /// Handles the leader's request to hibernate. This follower hibernates if it is caught up and idle, and otherwise
     /// stays awake.
-    pub(super) fn sleep_if_level(&mut self, now: Instant, commit: u64) {
-        let follows = !self.leads() && self.node.raft.leader_id != raft::INVALID_ID && !self.election.silent();
+    pub(super) fn hibernate_if_caught_up(&mut self, now: Instant, commit: u64) {
+        let follows = !self.is_leader()
+            && self.node.raft.leader_id != raft::INVALID_ID
+            && !self.election.is_in_restart_vote_delay();
         let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
         if self.config.hibernates && follows && level {
-            self.hibernation.asleep = true;
+            self.hibernation.hibernating = true;
             self.hibernation.quiet_since = Some(now);
         } else {
             self.wake();
@@ -162,13 +164,13 @@ impl Replica {
     ///
     /// A follower wakes if its leader was on that store. A leader wakes if most of its voters' stores are dead
     /// according to `lives`, so that it can find out whether it still leads.
-    pub(crate) fn lost_store(&mut self, now: Instant, store: StoreId, lives: impl Fn(StoreId) -> bool) -> bool {
+    pub(crate) fn on_store_lost(&mut self, now: Instant, store: StoreId, lives: impl Fn(StoreId) -> bool) -> bool {
         let Some(leader) = self.leader() else { return false };
-        if self.leads() {
+        if self.is_leader() {
             let voters: Vec<_> =
-                membership::voters_to_be(&self.region.peers).filter_map(|p| self.region.peer(p)).collect();
+                membership::incoming_voters(&self.region.peers).filter_map(|p| self.region.peer(p)).collect();
             let living = voters.iter().filter(|p| p.id == self.peer.id || lives(p.store)).count();
-            if !self.is_asleep() || living > voters.len() / 2 {
+            if !self.is_hibernating() || living > voters.len() / 2 {
                 return false;
             }
             info!(region = self.region.id.0, peer = self.peer.id.0, living, "woken: most voters' stores are lost");

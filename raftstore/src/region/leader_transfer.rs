@@ -60,8 +60,8 @@ impl Replica {
     /// Transfers the leadership to a voter if this leader is a learner, which happens when it is elected during its own
     /// demotion. A learner must not stay leader, because it could not campaign again after losing its quorum.
     pub(super) fn resign_as_learner(&mut self, now: Instant) {
-        let is_learner = self.leads() && self.peer.role == PeerRole::Learner;
-        if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.is_under_way() {
+        let is_learner = self.is_leader() && self.peer.role == PeerRole::Learner;
+        if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.has_region_change() {
             return;
         }
         if let Some(heir) = self.pick_transferee(now, |_| true) {
@@ -72,11 +72,11 @@ impl Replica {
 
     /// Starts to transfer the leadership away, because this store is not fit to lead. `able` tells which stores
     /// are fit to lead. Returns whether it took any action.
-    pub(crate) fn give_up(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
-        if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadOnFullDisk) {
+    pub(crate) fn resign_leadership(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
+        if self.node.raft.lead_transferee.is_some() || self.config.has_planted_bug(Planted::LeadOnFullDisk) {
             return false;
         }
-        if self.is_asleep() {
+        if self.is_hibernating() {
             // Leave hibernation first: only the peers' responses show which of them are caught up.
             let wakes = self.other_voters().any(|peer| able(peer.store));
             if wakes {
@@ -97,11 +97,11 @@ impl Replica {
 
     /// Postpones this replica's campaign, because its store is not fit to lead. If no other voter has won after
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
-    pub(super) fn let_others_stand(&mut self) {
-        let (leads, alone) = (self.leads(), self.is_sole_voter());
+    pub(super) fn postpone_campaign(&mut self) {
+        let (leads, alone) = (self.is_leader(), self.is_sole_voter());
         let raft = &mut self.node.raft;
         let due = !leads && !alone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        if self.election.waits_for_others(due) {
+        if self.election.postpones_campaign(due) {
             raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
         }
     }

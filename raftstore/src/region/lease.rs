@@ -26,7 +26,7 @@ use crate::clock::Instant;
 const STAMP_LEN: usize = 8;
 
 /// Prepends the send time to a heartbeat's context.
-pub(super) fn stamp(sent: Instant, context: &[u8]) -> Bytes {
+pub(super) fn prepend_send_time(sent: Instant, context: &[u8]) -> Bytes {
     let mut stamped = BytesMut::with_capacity(STAMP_LEN + context.len());
     // The conversion overflows only after 584 years of uptime.
     stamped.put_u64(u64::try_from(sent.0.as_nanos()).unwrap_or(u64::MAX));
@@ -35,7 +35,7 @@ pub(super) fn stamp(sent: Instant, context: &[u8]) -> Bytes {
 }
 
 /// Splits the send time off a response's context; `None` if it has none.
-pub(super) fn unstamp(mut context: Bytes) -> Option<(Instant, Bytes)> {
+pub(super) fn split_send_time(mut context: Bytes) -> Option<(Instant, Bytes)> {
     if context.len() < STAMP_LEN {
         return None;
     }
@@ -50,7 +50,7 @@ pub(super) struct Lease {
     term: Term,
     since: Instant,
     /// The send time of the latest heartbeat that each peer has acknowledged.
-    acknowledged: BTreeMap<PeerId, Instant>,
+    acked_send_times: BTreeMap<PeerId, Instant>,
     timeout_now_sent: bool,
 }
 
@@ -60,7 +60,7 @@ impl Lease {
             duration,
             term: Term(0),
             since: Instant::default(),
-            acknowledged: BTreeMap::new(),
+            acked_send_times: BTreeMap::new(),
             timeout_now_sent: false,
         }
     }
@@ -74,14 +74,14 @@ impl Lease {
     /// future, or is from before this replica became leader.
     pub(super) fn acknowledge(&mut self, peer: PeerId, sent: Instant, now: Instant) {
         if self.since <= sent && sent <= now {
-            let latest = self.acknowledged.entry(peer).or_default();
+            let latest = self.acked_send_times.entry(peer).or_default();
             *latest = (*latest).max(sent);
         }
     }
 
     /// Returns whether the peer has acknowledged a heartbeat that was sent at most `within` ago.
-    pub(super) fn heard_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
-        self.acknowledged.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
+    pub(super) fn has_acked_within(&self, peer: PeerId, now: Instant, within: Duration) -> bool {
+        self.acked_send_times.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
     }
 
     /// Gives up the lease for the rest of the term, because after TimeoutNow another peer may be elected at any time.
@@ -118,7 +118,7 @@ impl Lease {
             .peers
             .iter()
             .filter(|peer| counts(peer.role))
-            .map(|peer| if peer.id == own_peer_id { Some(now) } else { self.acknowledged.get(&peer.id).copied() })
+            .map(|peer| if peer.id == own_peer_id { Some(now) } else { self.acked_send_times.get(&peer.id).copied() })
             .collect();
         sent.sort_unstable_by(|a, b| b.cmp(a));
         sent.get(sent.len() / 2).copied().flatten()
@@ -179,8 +179,8 @@ mod tests {
 
     #[test]
     fn stamps_travel_in_front_of_the_context() {
-        let stamped = stamp(at(1234), b"read");
-        assert_eq!(unstamp(stamped), Some((at(1234), Bytes::from_static(b"read"))));
-        assert_eq!(unstamp(Bytes::from_static(b"short")), None);
+        let stamped = prepend_send_time(at(1234), b"read");
+        assert_eq!(split_send_time(stamped), Some((at(1234), Bytes::from_static(b"read"))));
+        assert_eq!(split_send_time(Bytes::from_static(b"short")), None);
     }
 }

@@ -22,7 +22,7 @@ const STORE_CACHE_BYTES: usize = 256 << 20;
 const CACHE_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
 
 /// Returns the entry cache size of each replica, in bytes, on a store with this many replicas.
-pub(crate) fn cache_share(replicas: usize) -> usize {
+pub(crate) fn cache_bytes_per_replica(replicas: usize) -> usize {
     (STORE_CACHE_BYTES / replicas.max(1)).clamp(*CACHE_BYTES.start(), *CACHE_BYTES.end())
 }
 
@@ -97,7 +97,7 @@ impl LogStorage {
     }
 
     /// Restarts the log, empty, after a snapshot at `at`. The log engine has already been reset.
-    pub(crate) fn restart(&mut self, at: Position, conf_state: ConfState) {
+    pub(crate) fn reset_to_snapshot(&mut self, at: Position, conf_state: ConfState) {
         (self.truncated, self.last, self.conf_state) = (at, at, conf_state);
         self.cache.clear();
         self.cache_bytes = 0;
@@ -126,11 +126,11 @@ impl LogStorage {
         );
         while self.cache.back().is_some_and(|e| e.index >= first.index) {
             let dropped = self.cache.pop_back().expect("it has a back");
-            self.cache_bytes -= cost(&dropped);
+            self.cache_bytes -= entry_size(&dropped);
         }
         self.last = Position { index: LogIndex(last.index), term: Term(last.term) };
         for entry in entries {
-            self.cache_bytes += cost(entry);
+            self.cache_bytes += entry_size(entry);
             self.cache.push_back(entry.clone());
         }
     }
@@ -139,7 +139,7 @@ impl LogStorage {
     pub(crate) fn shrink_cache(&mut self, settled: LogIndex) {
         while self.cache_bytes > self.cache_bytes_max && self.cache.front().is_some_and(|e| e.index <= settled.0) {
             let dropped = self.cache.pop_front().expect("it has a front");
-            self.cache_bytes -= cost(&dropped);
+            self.cache_bytes -= entry_size(&dropped);
         }
     }
 
@@ -149,7 +149,7 @@ impl LogStorage {
         self.truncated = at;
         while self.cache.front().is_some_and(|e| e.index <= at.index.0) {
             let dropped = self.cache.pop_front().expect("it has a front");
-            self.cache_bytes -= cost(&dropped);
+            self.cache_bytes -= entry_size(&dropped);
         }
     }
 
@@ -168,7 +168,7 @@ impl LogStorage {
 }
 
 /// Returns the memory that a cached entry takes, in bytes.
-fn cost(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     entry.data.len() + entry.context.len() + size_of::<Entry>()
 }
 

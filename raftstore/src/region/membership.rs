@@ -25,7 +25,7 @@ const PEERS_AT_MOST: usize = 32;
 
 /// One Raft configuration change. It adds or removes one learner, or promotes and demotes peers through a joint state.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Step(Vec<PeerChange>);
+pub(crate) struct ConfChangeStep(Vec<PeerChange>);
 
 fn is_joint_role(role: PeerRole) -> bool {
     matches!(role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)
@@ -37,13 +37,17 @@ pub(crate) fn is_joint(region: &Region) -> bool {
 }
 
 /// Returns the peers that are voters once any joint state has ended.
-pub(crate) fn voters_to_be(peers: &[Peer]) -> impl Iterator<Item = PeerId> {
+pub(crate) fn incoming_voters(peers: &[Peer]) -> impl Iterator<Item = PeerId> {
     peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).map(|p| p.id)
 }
 
 /// Breaks a requested membership change into steps of one Raft configuration change each. Fails with the reason if the
 /// request is invalid, for example if it demotes or removes the current `leader`.
-pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> Result<VecDeque<Step>, String> {
+pub(crate) fn plan_steps(
+    region: &Region,
+    leader: PeerId,
+    changes: &[PeerChange],
+) -> Result<VecDeque<ConfChangeStep>, String> {
     let (mut adds, mut joint, mut removals) = (VecDeque::new(), Vec::new(), Vec::new());
     let mut named = BTreeSet::new();
     for &change in changes {
@@ -59,7 +63,7 @@ pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> 
         match change {
             PeerChange::AddLearner(peer) => {
                 check_addition(region, peer)?;
-                adds.push_back(Step(vec![change]));
+                adds.push_back(ConfChangeStep(vec![change]));
             }
             _ if known_peer.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
             PeerChange::Demote(_) | PeerChange::Remove(_) if id == leader => {
@@ -71,7 +75,7 @@ pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> 
                 if is_voter {
                     joint.push(PeerChange::Demote(id));
                 }
-                removals.push(Step(vec![change]));
+                removals.push(ConfChangeStep(vec![change]));
             }
             PeerChange::Promote(_) | PeerChange::Demote(_) => joint.push(change),
         }
@@ -85,7 +89,7 @@ pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> 
     }
     let mut steps = adds;
     if !joint.is_empty() {
-        steps.push_back(Step(joint));
+        steps.push_back(ConfChangeStep(joint));
     }
     steps.extend(removals);
     Ok(steps)
@@ -111,7 +115,7 @@ fn check_addition(region: &Region, peer: Peer) -> Result<(), String> {
     }
 }
 
-impl Step {
+impl ConfChangeStep {
     /// Returns whether the step changes voters, and so enters a joint state.
     pub(crate) fn is_joint(&self) -> bool {
         self.0.iter().any(|c| matches!(c, PeerChange::Promote(_) | PeerChange::Demote(_)))
@@ -200,7 +204,7 @@ pub(crate) fn conf_state(region: &Region) -> ConfState {
 }
 
 /// Returns whether two memberships are equal, ignoring the order of peers.
-pub(crate) fn same(a: &ConfState, b: &ConfState) -> bool {
+pub(crate) fn is_same_conf_state(a: &ConfState, b: &ConfState) -> bool {
     let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
     let all = |state: &ConfState| {
         [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next].map(|ids| sorted(ids))
@@ -233,12 +237,12 @@ mod tests {
     fn a_swap_is_a_joint_state_and_then_a_removal() {
         let before = region(&[PeerRole::Voter, PeerRole::Voter, PeerRole::Voter, PeerRole::Learner]);
         let changes = [PeerChange::Promote(PeerId(4)), PeerChange::Remove(PeerId(3))];
-        let mut steps = steps(&before, PeerId(1), &changes).unwrap();
+        let mut steps = plan_steps(&before, PeerId(1), &changes).unwrap();
         let joint = steps.pop_front().unwrap();
         assert!(joint.is_joint() && joint.promoted().eq([PeerId(4)]));
         let during = with_peers(&before, joint.peers_after(&before));
         assert_eq!(during.epoch.conf_ver, 3);
-        assert_eq!(voters_to_be(&during.peers).collect::<Vec<_>>(), [PeerId(1), PeerId(2), PeerId(4)]);
+        assert_eq!(incoming_voters(&during.peers).collect::<Vec<_>>(), [PeerId(1), PeerId(2), PeerId(4)]);
         let state = conf_state(&during);
         assert_eq!((state.voters, state.voters_outgoing, state.learners_next), (vec![1, 2, 4], vec![1, 2, 3], vec![3]));
         let left = with_peers(&during, peers_after_leaving(&during));
@@ -251,7 +255,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let refused = |changes: &[PeerChange]| steps(&region(&THREE), PeerId(1), changes).unwrap_err();
+        let refused = |changes: &[PeerChange]| plan_steps(&region(&THREE), PeerId(1), changes).unwrap_err();
         let add = |id, store| PeerChange::AddLearner(Peer { store: StoreId(store), ..peer(id, PeerRole::Learner) });
         assert!(refused(&[]).contains("1 peer or more"));
         assert!(refused(&[PeerChange::Remove(PeerId(1))]).contains("hand its leadership over"));

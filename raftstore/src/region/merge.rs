@@ -100,9 +100,9 @@ pub(super) struct MergeProgress {
     /// The ticks since the merge was prepared or the leadership last changed.
     ticks: u32,
     /// The ticks until the source's leader may again ask the target region to commit or abandon the merge.
-    pause: u32,
+    retry_ticks: u32,
     /// Whether the region that this one wants to merge into has answered that it will never commit the merge.
-    never: bool,
+    rejected_by_target: bool,
     /// The term in which a rollback was proposed, if one was.
     rollback: Option<Term>,
     deferred_entries: Option<DeferredEntries>,
@@ -138,27 +138,27 @@ impl MergeProgress {
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
-    pub(super) fn led_anew(&mut self) {
-        (self.ticks, self.pause, self.rollback) = (0, 0, None);
+    pub(super) fn on_leader_change(&mut self) {
+        (self.ticks, self.retry_ticks, self.rollback) = (0, 0, None);
     }
 
     pub(super) fn is_prepared(&self) -> bool {
         self.record.prepared.is_some()
     }
 
-    pub(super) fn any(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.is_prepared() || self.deferred_entries.is_some()
     }
 }
 
 /// Returns whether the epoch `now` is newer than `from` in `conf_ver` or in `version`.
-pub(crate) fn moved_on(now: Epoch, from: Epoch) -> bool {
+pub(crate) fn is_newer_epoch(now: Epoch, from: Epoch) -> bool {
     now.conf_ver > from.conf_ver || now.version > from.version
 }
 
 /// Checks that two regions can be merged. They must be adjacent, have their peers on the same stores, and have only
 /// voters. PD's region is never merged.
-pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
+pub(crate) fn check_mergeable(source: &Region, into: &Region) -> Result<(), String> {
     if source.id == into.id {
         return Err(format!("{} can't be merged into itself", source.id));
     }
@@ -192,20 +192,20 @@ fn adjacent_union(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
 }
 
 /// Returns the region with its epoch version incremented, as after PrepareMerge, RollbackMerge or AbandonMerge.
-pub(crate) fn next_version(region: &Region) -> Region {
+pub(crate) fn with_next_version(region: &Region) -> Region {
     let epoch = Epoch { version: region.epoch.version + 1, ..region.epoch };
     Region { epoch, ..region.clone() }
 }
 
 /// Returns the merged region, whose epoch version is above both inputs'. `None` if the regions are not adjacent.
-pub(crate) fn union(target: &Region, source: &Region) -> Option<Region> {
+pub(crate) fn merged_region(target: &Region, source: &Region) -> Option<Region> {
     let range = adjacent_union(&target.range, &source.range)?;
     let version = target.epoch.version.max(source.epoch.version) + 1;
     Some(Region { range, epoch: Epoch { version, ..target.epoch }, ..target.clone() })
 }
 
 /// Decodes the entry if it is a CommitMerge.
-fn commit_of(entry: &Entry) -> Option<(wire::RegionChange, wire::CommitMerge)> {
+fn decode_commit_merge(entry: &Entry) -> Option<(wire::RegionChange, wire::CommitMerge)> {
     if entry.context != COMMIT_CONTEXT {
         return None;
     }
@@ -223,23 +223,23 @@ fn has_entry(log: &RaftLog<LogStorage>, at: Position) -> bool {
 impl Replica {
     /// Sets the merge state, as loaded from disk or from a snapshot.
     pub(crate) fn restore_merges(&mut self, record: MergeState) {
-        self.changes.merging.set_merge_record(record);
+        self.changes.merge_progress.set_merge_record(record);
     }
 
     /// Returns this region's pending merge into a neighbour, if it has applied a PrepareMerge entry.
-    pub(crate) fn prepared(&self) -> Option<&PreparedMerge> {
-        self.changes.merging.record.prepared.as_deref()
+    pub(crate) fn prepared_merge(&self) -> Option<&PreparedMerge> {
+        self.changes.merge_progress.record.prepared.as_deref()
     }
 
     /// Returns whether the region serves no requests, because it has applied PrepareMerge and waits to be merged away.
-    pub(super) fn is_silenced(&self) -> bool {
-        self.changes.merging.is_prepared()
+    pub(super) fn has_prepared_merge(&self) -> bool {
+        self.changes.merge_progress.is_prepared()
     }
 
     /// Returns whether the region refuses reads because it is being merged into a neighbour. Tests can turn this off by
     /// injecting the bug `MergeSourceStillRead`.
     pub(super) fn refuses_reads(&self) -> bool {
-        self.is_silenced() && !self.config.has(Planted::MergeSourceStillRead)
+        self.has_prepared_merge() && !self.config.has_planted_bug(Planted::MergeSourceStillRead)
     }
 
     pub(super) fn begin_merge(
@@ -250,18 +250,18 @@ impl Replica {
         here: Option<&Region>,
         out: &mut Outbox,
     ) -> Result<(), AdminError> {
-        self.check_quiet()?;
-        check(&self.region, &into).map_err(refused)?;
-        self.check_target_here(&into, here)?;
+        self.check_no_pending_change()?;
+        check_mergeable(&self.region, &into).map_err(refused)?;
+        self.check_local_target(&into, here)?;
         if !self.has_just_woken() {
-            self.check_all_there(now)?;
+            self.check_peers_caught_up(now)?;
         }
-        self.changes.merge_begins(ticket, into);
+        self.changes.set_pending_merge(ticket, into);
         self.drive_merge(now, here, out);
         Ok(())
     }
 
-    fn check_target_here(&self, into: &Region, here: Option<&Region>) -> Result<(), AdminError> {
+    fn check_local_target(&self, into: &Region, here: Option<&Region>) -> Result<(), AdminError> {
         match here {
             Some(here) if here.epoch == into.epoch && here.range == into.range => Ok(()),
             Some(here) => Err(refused(format!("{} is of epoch {} here, not of {}", here.id, here.epoch, into.epoch))),
@@ -269,7 +269,7 @@ impl Replica {
         }
     }
 
-    fn check_all_there(&self, now: Instant) -> Result<(), AdminError> {
+    fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
         let last = self.node.raft.raft_log.last_index();
         let near = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + LAG_ENTRIES >= last;
         match self.progress(now).iter().find(|p| !near(p)) {
@@ -282,27 +282,27 @@ impl Replica {
 
     /// Proposes PrepareMerge if all peers are responsive and caught up, and otherwise fails the merge. If this leader
     /// has only just left hibernation, it waits for its peers to respond instead of failing.
-    fn prepare(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
-        let there = self.check_all_there(now);
+    fn propose_prepare_merge(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
+        let there = self.check_peers_caught_up(now);
         if there.is_err() && self.has_just_woken() {
             return;
         }
-        if let Err(error) = there.and_then(|()| self.check_target_here(into, here)) {
-            return self.changes.merge_ends(Err(error), out);
+        if let Err(error) = there.and_then(|()| self.check_local_target(into, here)) {
+            return self.changes.finish_merge(Err(error), out);
         }
         self.propose_waiting(out);
         let kind = wire::region_change::Kind::PrepareMerge(wire::PrepareMerge { into: Some(into.into()) });
         // If Raft drops the PrepareMerge proposal, the next call of `drive_merge` proposes it again.
         if let Ok(position) = self.propose_change(kind, Vec::new()) {
             info!(region = self.region.id.0, into = into.id.0, index = position.index.0, "a merge is proposed");
-            self.changes.merge_is_proposed(position);
+            self.changes.mark_merge_proposed(position);
             self.node.skip_bcast_commit(false);
         }
     }
 
     /// Returns the target of this region's pending or prepared merge.
-    pub(crate) fn merges_into(&self) -> Option<RegionId> {
-        self.prepared().map(|p| p.into.id).or_else(|| self.changes.merge_waits().map(|into| into.id))
+    pub(crate) fn merge_target(&self) -> Option<RegionId> {
+        self.prepared_merge().map(|p| p.into.id).or_else(|| self.changes.unproposed_merge_target().map(|into| into.id))
     }
 
     pub(super) fn propose_change(
@@ -319,43 +319,46 @@ impl Replica {
 
     /// Advances the merge timers by one tick.
     pub(super) fn tick_merge(&mut self) {
-        let merging = &mut self.changes.merging;
+        let merging = &mut self.changes.merge_progress;
         merging.ticks += 1;
-        merging.pause = merging.pause.saturating_sub(1);
+        merging.retry_ticks = merging.retry_ticks.saturating_sub(1);
     }
 
     /// Runs the next step of merging this region into a neighbour, on this region's leader. The step is to propose
     /// PrepareMerge, ask the neighbour to commit, or roll back. `target` is the neighbour's metadata on this store.
     pub(crate) fn drive_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
-        if let Some(into) = self.changes.merge_waits().cloned() {
-            return self.prepare(now, &into, target, out);
+        if let Some(into) = self.changes.unproposed_merge_target().cloned() {
+            return self.propose_prepare_merge(now, &into, target, out);
         }
-        let Some(prepared) = self.prepared().cloned() else { return };
+        let Some(prepared) = self.prepared_merge().cloned() else { return };
         let term = self.term();
-        if !self.leads() || !self.node.raft.apply_to_current_term() || self.changes.merging.rollback == Some(term) {
+        if !self.is_leader()
+            || !self.node.raft.apply_to_current_term()
+            || self.changes.merge_progress.rollback == Some(term)
+        {
             return;
         }
         // If the target's epoch has advanced while this source replica still exists, the merge was not committed.
         // CommitMerge would have destroyed this replica in the same write batch.
-        let gone_on = target.is_some_and(|target| moved_on(target.epoch, prepared.into.epoch));
-        if gone_on || self.changes.merging.never {
+        let gone_on = target.is_some_and(|target| is_newer_epoch(target.epoch, prepared.into.epoch));
+        if gone_on || self.changes.merge_progress.rejected_by_target {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
             if self.propose_change(kind, Vec::new()).is_ok() {
                 info!(region = self.region.id.0, into = prepared.into.id.0, "the merge can't happen any more");
-                self.changes.merging.rollback = Some(term);
+                self.changes.merge_progress.rollback = Some(term);
             }
             return;
         }
         let all_have_it = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
-        let merging = &mut self.changes.merging;
+        let merging = &mut self.changes.merge_progress;
         let abandon = merging.ticks >= PATIENCE_ELECTIONS * self.config.election_ticks;
-        if (all_have_it || abandon) && merging.pause == 0 {
-            merging.pause = 1;
-            self.ask_target(&prepared, abandon, out);
+        if (all_have_it || abandon) && merging.retry_ticks == 0 {
+            merging.retry_ticks = 1;
+            self.send_merge_request(&prepared, abandon, out);
         }
     }
 
-    fn ask_target(&self, prepared: &PreparedMerge, abandon: bool, out: &mut Outbox) {
+    fn send_merge_request(&self, prepared: &PreparedMerge, abandon: bool, out: &mut Outbox) {
         let merge_request = wire::MergeAsk {
             source_id: self.region.id.0,
             source_epoch: Some(self.region.epoch.into()),
@@ -376,14 +379,14 @@ impl Replica {
 
     /// Handles, on the merge target's leader, a request to commit or abandon the merge. `source` is the source region's
     /// local replica, if it has applied PrepareMerge.
-    pub(crate) fn asked_to_merge(&mut self, request: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
+    pub(crate) fn on_merge_request(&mut self, request: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
         self.wake();
-        if self.check_quiet().is_err() {
+        if self.check_no_pending_change().is_err() {
             return;
         }
         let kind = match source {
             _ if request.abandon => wire::region_change::Kind::AbandonMerge(wire::AbandonMerge {}),
-            Some((region, prepared)) if self.may_absorb(region, prepared, &request) => {
+            Some((region, prepared)) if self.can_commit_merge(region, prepared, &request) => {
                 let Position { index, term } = prepared.at;
                 let commit = wire::CommitMerge { source: Some(region.into()), index: index.0, term: term.0 };
                 wire::region_change::Kind::CommitMerge(commit)
@@ -394,7 +397,7 @@ impl Replica {
         if let Ok(position) = self.propose_change(kind, context) {
             let (region, source) = (self.region.id.0, request.source_id);
             info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
-            self.changes.absorption_begins(position);
+            self.changes.set_pending_commit_merge(position);
             self.node.skip_bcast_commit(false);
         }
     }
@@ -402,13 +405,13 @@ impl Replica {
     /// Returns whether this leader may propose CommitMerge, to take over the neighbour `source`. The local replica of
     /// `source` must match the request `request`. Also, all peers of this region must be nearly caught up in the
     /// current term, so that none will need a snapshot.
-    fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, request: &wire::MergeAsk) -> bool {
+    fn can_commit_merge(&self, source: &Region, prepared: &PreparedMerge, request: &wire::MergeAsk) -> bool {
         let source_epoch = request.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == source_epoch
             && (prepared.into.id, prepared.into.epoch) == (self.region.id, self.region.epoch)
-            && check(source, &self.region).is_ok();
+            && check_mergeable(source, &self.region).is_ok();
         let raft = &self.node.raft;
-        let kept_from = self.truncation.announced();
+        let kept_from = self.truncation.truncatable_index();
         let level = |matched: u64| {
             matched + LAG_ENTRIES >= raft.raft_log.last_index()
                 && matched >= kept_from.0
@@ -418,46 +421,47 @@ impl Replica {
     }
 
     /// Records the target region's answer that the merge prepared in `source_epoch` will never commit.
-    pub(crate) fn never_merged(&mut self, source_epoch: Epoch) {
-        self.changes.merging.never |= self.is_silenced() && self.region.epoch == source_epoch;
+    pub(crate) fn on_merge_rejected(&mut self, source_epoch: Epoch) {
+        self.changes.merge_progress.rejected_by_target |=
+            self.has_prepared_merge() && self.region.epoch == source_epoch;
     }
 
     /// Records that the region was merged into `into`, whose local replica has not applied the merge yet.
-    pub(crate) fn told_of_its_end(&mut self, into: RegionId, version: u64) {
-        self.changes.merging.merged_away = Some((into, version));
+    pub(crate) fn mark_merged_away(&mut self, into: RegionId, version: u64) {
+        self.changes.merge_progress.merged_away = Some((into, version));
     }
 
     /// If this region is known to have been merged into a neighbour, returns that neighbour's id and its epoch version
     /// after the merge.
-    pub(crate) fn merged_away(&self) -> Option<(RegionId, u64)> {
-        self.changes.merging.merged_away
+    pub(crate) fn merged_into(&self) -> Option<(RegionId, u64)> {
+        self.changes.merge_progress.merged_away
     }
 
     /// Returns whether this region was merged into `target` at or before `target`'s epoch. A snapshot of `target` then
     /// includes this region's data, and replaces this replica.
-    pub(crate) fn ends_with(&self, target: &Region) -> bool {
+    pub(crate) fn is_merged_into(&self, target: &Region) -> bool {
         let into_it = |(into, version)| into == target.id && version <= target.epoch.version;
-        self.merged_away().is_some_and(into_it)
+        self.merged_into().is_some_and(into_it)
     }
 
     /// Holds back the first CommitMerge among the committed entries, and all after it, until the source region's local
     /// replica has caught up. Returns the entries to apply now.
-    pub(super) fn hold_back(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
-        if let Some(held_merge) = &mut self.changes.merging.deferred_entries {
+    pub(super) fn defer_commit_merge(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
+        if let Some(held_merge) = &mut self.changes.merge_progress.deferred_entries {
             held_merge.entries.extend(committed);
             return Vec::new();
         }
-        let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, commit_of(entry)?)));
+        let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, decode_commit_merge(entry)?)));
         let Some((at, (change, commit))) = found else { return committed };
         let entries = committed.split_off(at);
-        self.changes.merging.deferred_entries = Some(DeferredEntries { entries, change, commit });
-        out.gated.push(self.region.id);
+        self.changes.merge_progress.deferred_entries = Some(DeferredEntries { entries, change, commit });
+        out.deferred_merges.push(self.region.id);
         committed
     }
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
-    pub(crate) fn gate(&self) -> Option<CommitMergeWait> {
-        let held_merge = self.changes.merging.deferred_entries.as_ref()?;
+    pub(crate) fn commit_merge_wait(&self) -> Option<CommitMergeWait> {
+        let held_merge = self.changes.merge_progress.deferred_entries.as_ref()?;
         let first = &held_merge.entries[0];
         if self.applied.index.0 + 1 < first.index {
             return Some(CommitMergeWait::Closed);
@@ -474,18 +478,20 @@ impl Replica {
 
     /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
     /// entries are released too, up to the next CommitMerge.
-    pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
-        let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.deferred_entries.take() else { return };
+    pub(crate) fn release_deferred_entries(&mut self, out: &mut Outbox) {
+        let Some(DeferredEntries { mut entries, .. }) = self.changes.merge_progress.deferred_entries.take() else {
+            return;
+        };
         let rest = entries.split_off(1);
-        out.apply(&self.region, entries);
-        let rest = self.hold_back(rest, out);
-        out.apply(&self.region, rest);
+        out.queue_apply(&self.region, entries);
+        let rest = self.defer_commit_merge(rest, out);
+        out.queue_apply(&self.region, rest);
     }
 
     /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
     /// PrepareMerge entry at `at`, have this `epoch`, and not be installing a snapshot.
-    pub(crate) fn can_be_absorbed(&self, at: Position, epoch: Epoch) -> bool {
-        self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.incoming()
+    pub(crate) fn is_ready_merge_source(&self, at: Position, epoch: Epoch) -> bool {
+        self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.is_installing()
     }
 
     /// Marks the log as committed up to `at`, if the local log has that entry. The caller knows from a merge that the
@@ -501,14 +507,14 @@ impl Replica {
     }
 
     /// Returns the position of the region's last CommitMerge entry.
-    pub(super) fn absorbed(&self) -> Position {
-        self.changes.merging.record.absorbed
+    pub(super) fn last_commit_merge_position(&self) -> Position {
+        self.changes.merge_progress.record.absorbed
     }
 
     /// Handles the leader's notice that the CommitMerge entry at `absorbed` is committed. If the local log has that
     /// entry, the commit index advances to it. The replica then applies the merge from its own log, and not through a
     /// snapshot.
-    pub(super) fn told_of_merge(&mut self, absorbed: Position) {
+    pub(super) fn on_merge_committed(&mut self, absorbed: Position) {
         if absorbed.index > self.applied.index && self.is_initialised() {
             self.commit_through(absorbed);
         }
@@ -516,24 +522,24 @@ impl Replica {
 
     /// Returns whether this replica must apply the CommitMerge entry at `absorbed` from its own log before it accepts a
     /// snapshot. Applying that entry destroys the local replica of the merged region.
-    pub(super) fn merge_first(&mut self, absorbed: Position) -> bool {
+    pub(super) fn needs_merge_before_snapshot(&mut self, absorbed: Position) -> bool {
         let ahead = self.is_initialised() && absorbed.index > self.applied.index;
-        self.told_of_merge(absorbed);
+        self.on_merge_committed(absorbed);
         ahead && has_entry(&self.node.raft.raft_log, absorbed)
     }
 
     /// Returns whether a merge of this region may be in progress. If so, the log must keep every entry that some peer
     /// lacks.
     pub(super) fn keeps_log_for_merge(&self) -> bool {
-        self.is_silenced() || self.changes.absorbs() || !self.node.raft.apply_to_current_term()
+        self.has_prepared_merge() || self.changes.is_committing_merge() || !self.node.raft.apply_to_current_term()
     }
 
     /// Answers this region's pending requests after it has been merged into `target`.
-    pub(crate) fn absorbed_by(&mut self, target: &Region, out: &mut Outbox) {
+    pub(crate) fn on_merged_into(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch();
         // Any proposal that is still pending comes after PrepareMerge in the log, so it will never be applied.
-        self.proposals.refuse(&error, &mut out.replies);
-        self.changes.merge_ends(Ok(vec![target.clone()]), out);
+        self.proposals.fail_all(&error, &mut out.replies);
+        self.changes.finish_merge(Ok(vec![target.clone()]), out);
     }
 }
 
@@ -552,18 +558,18 @@ mod tests {
     #[test]
     fn neighbours_on_the_same_stores_become_one_newer_region() {
         let (left, right) = (region(7, "c", "g", 4), region(8, "g", "", 9));
-        check(&left, &right).unwrap();
-        check(&right, &left).unwrap();
-        let merged = union(&left, &right).unwrap();
+        check_mergeable(&left, &right).unwrap();
+        check_mergeable(&right, &left).unwrap();
+        let merged = merged_region(&left, &right).unwrap();
         assert_eq!((merged.id, merged.range.clone()), (RegionId(7), KeyRange::new("c", "")));
         assert_eq!((merged.epoch, merged.peers.clone()), (Epoch { conf_ver: 7, version: 10 }, left.peers.clone()));
-        assert_eq!(union(&right, &left).unwrap().range, merged.range);
+        assert_eq!(merged_region(&right, &left).unwrap().range, merged.range);
     }
 
     #[test]
     fn what_makes_no_sense_is_refused() {
         let (left, right) = (region(7, "c", "g", 4), region(8, "g", "m", 9));
-        let reason = |a: &Region, b: &Region| check(a, b).unwrap_err();
+        let reason = |a: &Region, b: &Region| check_mergeable(a, b).unwrap_err();
         assert!(reason(&left, &left).contains("itself"));
         assert!(reason(&left, &region(8, "h", "m", 9)).contains("neighbours"));
         assert!(reason(&region(8, "g", "", 9), &region(7, "", "c", 4)).contains("neighbours"));

@@ -27,19 +27,19 @@ const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 /// The reason why a message is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct DroppedMessage(pub(crate) &'static str);
+pub(crate) struct DropReason(pub(crate) &'static str);
 
 /// Decodes and validates the raft-rs message inside `envelope`.
-pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DroppedMessage> {
-    refuse_groups(&envelope.message, &|field| match field {
+pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason> {
+    reject_protobuf_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD => Some(&[]),
         SNAPSHOT_FIELD => Some(&SNAPSHOT_PATH),
         _ => None,
     })?;
     let mut message = Message::default();
     let mut input = CodedInputStream::from_carllerche_bytes(&envelope.message);
-    message.merge_from(&mut input).map_err(|_| DroppedMessage("it does not decode"))?;
-    check(&message)?;
+    message.merge_from(&mut input).map_err(|_| DropReason("it does not decode"))?;
+    check_invariants(&message)?;
     Ok(message)
 }
 
@@ -55,33 +55,33 @@ pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
 }
 
 /// Decodes the data of a membership change entry.
-pub(crate) fn conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, DroppedMessage> {
-    refuse_groups(bytes, &|field| (field == CHANGES_FIELD).then_some(&[] as &[u64]))?;
+pub(crate) fn decode_conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, DropReason> {
+    reject_protobuf_groups(bytes, &|field| (field == CHANGES_FIELD).then_some(&[] as &[u64]))?;
     let mut change = ConfChangeV2::default();
     let mut input = CodedInputStream::from_carllerche_bytes(bytes);
-    change.merge_from(&mut input).map_err(|_| DroppedMessage("it does not decode"))?;
+    change.merge_from(&mut input).map_err(|_| DropReason("it does not decode"))?;
     Ok(change)
 }
 
 /// Decodes the MsgSnapshot that precedes a snapshot's files.
-pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, SnapshotMeta), DroppedMessage> {
+pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, SnapshotMeta), DropReason> {
     let message = decode(envelope)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
-        return Err(DroppedMessage("it carries no snapshot"));
+        return Err(DropReason("it carries no snapshot"));
     }
     let content = SnapshotMeta::from_raft(message.get_snapshot()).map_err(|reason| {
         debug!(region = envelope.region_id, reason, "a snapshot that is none");
-        DroppedMessage("its snapshot contradicts itself")
+        DropReason("its snapshot contradicts itself")
     })?;
     if content.region.id.0 != envelope.region_id {
-        return Err(DroppedMessage("its snapshot is another region's"));
+        return Err(DropReason("its snapshot is another region's"));
     }
     Ok((message, content))
 }
 
 /// Scans encoded protobuf and rejects the deprecated group wire type, whose nesting could overflow the parser's stack.
 /// `nested` tells which fields are sub-messages to scan too, and the field numbers to follow inside each.
-fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DroppedMessage> {
+fn reject_protobuf_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DropReason> {
     while bytes.has_remaining() {
         let tag = varint(&mut bytes)?;
         let length = match tag & 7 {
@@ -92,20 +92,21 @@ fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]
             1 => 8,
             2 => varint(&mut bytes)?,
             5 => 4,
-            _ => return Err(DroppedMessage("it holds a protobuf group")),
+            _ => return Err(DropReason("it holds a protobuf group")),
         };
-        let length = usize::try_from(length).map_err(|_| DroppedMessage("a field is longer than the message"))?;
-        let (field, rest) =
-            bytes.split_at_checked(length).ok_or(DroppedMessage("a field is longer than the message"))?;
+        let length = usize::try_from(length).map_err(|_| DropReason("a field is longer than the message"))?;
+        let (field, rest) = bytes.split_at_checked(length).ok_or(DropReason("a field is longer than the message"))?;
         if let (2, Some(path)) = (tag & 7, nested(tag >> 3)) {
-            refuse_groups(field, &|inner| path.split_first().filter(|(first, _)| **first == inner).map(|(_, p)| p))?;
+            reject_protobuf_groups(field, &|inner| {
+                path.split_first().filter(|(first, _)| **first == inner).map(|(_, p)| p)
+            })?;
         }
         bytes = rest;
     }
     Ok(())
 }
 
-fn varint(bytes: &mut &[u8]) -> Result<u64, DroppedMessage> {
+fn varint(bytes: &mut &[u8]) -> Result<u64, DropReason> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         if !bytes.has_remaining() {
@@ -117,14 +118,14 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, DroppedMessage> {
             return Ok(value);
         }
     }
-    Err(DroppedMessage("it ends within a number"))
+    Err(DropReason("it ends within a number"))
 }
 
 /// Checks the invariants of a message that do not depend on the local log.
-fn check(message: &Message) -> Result<(), DroppedMessage> {
+fn check_invariants(message: &Message) -> Result<(), DropReason> {
     let counters = [message.term, message.log_term, message.index, message.commit, message.commit_term];
     if counters.iter().chain([&message.reject_hint]).any(|&c| c >= COUNTER_LIMIT) {
-        return Err(DroppedMessage("a term or index is out of range"));
+        return Err(DropReason("a term or index is out of range"));
     }
     match message.get_msg_type() {
         MessageType::MsgAppend
@@ -137,29 +138,29 @@ fn check(message: &Message) -> Result<(), DroppedMessage> {
         | MessageType::MsgRequestPreVote
         | MessageType::MsgRequestPreVoteResponse => {}
         MessageType::MsgPropose | MessageType::MsgReadIndex | MessageType::MsgTransferLeader => {
-            return Err(DroppedMessage("requests are not forwarded between stores"));
+            return Err(DropReason("requests are not forwarded between stores"));
         }
         MessageType::MsgSnapshot => {
             let position = message.get_snapshot().get_metadata();
             if [position.index, position.term].iter().any(|&c| c >= COUNTER_LIMIT) || position.term > message.term {
-                return Err(DroppedMessage("a term or index of its snapshot is out of range"));
+                return Err(DropReason("a term or index of its snapshot is out of range"));
             }
         }
-        _ => return Err(DroppedMessage("its type is not for the wire")),
+        _ => return Err(DropReason("its type is not for the wire")),
     }
     if message.term == 0 {
-        return Err(DroppedMessage("it has no term"));
+        return Err(DropReason("it has no term"));
     }
     if message.priority != 0 || message.deprecated_priority != 0 {
-        return Err(DroppedMessage("elections have no priorities"));
+        return Err(DropReason("elections have no priorities"));
     }
     if message.request_snapshot != 0 {
-        return Err(DroppedMessage("nobody asks for a snapshot: whoever leads finds out"));
+        return Err(DropReason("nobody asks for a snapshot: whoever leads finds out"));
     }
     let mut last = (message.index, message.log_term);
     for entry in &message.entries {
         if entry.index != last.0 + 1 || entry.term < last.1 || entry.term > message.term {
-            return Err(DroppedMessage("its entries do not follow each other"));
+            return Err(DropReason("its entries do not follow each other"));
         }
         last = (entry.index, entry.term);
     }
@@ -168,19 +169,19 @@ fn check(message: &Message) -> Result<(), DroppedMessage> {
 
 /// The reason to drop a heartbeat whose commit index is beyond the local log. A leader sends only a commit index that
 /// the receiver has acknowledged.
-pub(crate) const LOST_LOG: DroppedMessage =
-    DroppedMessage("the leader says that more is committed than this replica ever acknowledged: its log was lost");
+pub(crate) const LOST_LOG: DropReason =
+    DropReason("the leader says that more is committed than this replica ever acknowledged: its log was lost");
 
 /// Checks that a Raft message is consistent with the local log, which is truncated at `truncated` and ends at index
 /// `last`. If it is not, the sender or this store has lost entries that it had acknowledged.
-pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DroppedMessage> {
+pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DropReason> {
     match message.get_msg_type() {
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
-            Err(DroppedMessage("it continues a log that contradicts what is committed"))
+            Err(DropReason("it continues a log that contradicts what is committed"))
         }
         MessageType::MsgHeartbeat if message.commit > last => Err(LOST_LOG),
         MessageType::MsgAppendResponse if !message.reject && message.index > last => {
-            Err(DroppedMessage("it acknowledges entries that were never sent"))
+            Err(DropReason("it acknowledges entries that were never sent"))
         }
         _ => Ok(()),
     }
@@ -221,10 +222,10 @@ mod tests {
     #[test]
     fn groups_are_refused_at_every_depth_that_is_parsed() {
         let group = vec![0xfb, 0x01]; // field 31, start of group
-        assert_eq!(decode(&envelope(group.repeat(100_000))), Err(DroppedMessage("it holds a protobuf group")));
+        assert_eq!(decode(&envelope(group.repeat(100_000))), Err(DropReason("it holds a protobuf group")));
         let inside = |field: u8, body: &[u8]| [&[field << 3 | 2, body.len() as u8], body].concat();
         for bytes in [inside(7, &group), inside(9, &inside(2, &group)), inside(9, &inside(2, &inside(1, &group)))] {
-            assert_eq!(decode(&envelope(bytes)), Err(DroppedMessage("it holds a protobuf group")));
+            assert_eq!(decode(&envelope(bytes)), Err(DropReason("it holds a protobuf group")));
         }
     }
 

@@ -63,12 +63,12 @@ use crate::{
         outbox::Outbox,
         propose::Proposals,
         read::ReadIndexQueue,
-        snapshot::Snapshots,
+        snapshot::ReplicaSnapshots,
         stale_peer::UnknownPeers,
         truncate::Truncation,
     },
 };
-pub(crate) use catch_up::is_newer as snapshot_is_newer;
+pub(crate) use catch_up::check_newer as check_snapshot_is_newer;
 pub use view::{ReplicaView, Role};
 
 /// The maximum bytes of entries in one append message, which is also what a lost message costs to resend.
@@ -97,7 +97,7 @@ pub(crate) struct Replica {
     changes: Changes,
     unknown_peers: UnknownPeers,
     truncation: Truncation,
-    snapshots: Snapshots,
+    snapshots: ReplicaSnapshots,
     applied: Position,
     hibernation: Hibernation,
     writes: PendingWrites,
@@ -107,13 +107,13 @@ pub(crate) struct Replica {
 #[derive(Default)]
 struct PendingWrites {
     /// The number of the last raft-rs `Ready` whose messages are held back until a log write completes.
-    held: u64,
+    held_ready: u64,
     /// The number of the last raft-rs `Ready` known to be written to the log.
-    persisted: u64,
+    persisted_ready: u64,
     /// The number of the last raft-rs `Ready` that changed the term or vote.
-    voted: u64,
+    vote_ready: u64,
     /// The index of the last committed entry that was taken from raft-rs to be applied.
-    applying: LogIndex,
+    applying_index: LogIndex,
 }
 
 impl Replica {
@@ -148,7 +148,7 @@ impl Replica {
         // The replica has never heard from a leader if it is still in a new region's initial term. A new uninitialised
         // replica, with term 0, counts too.
         let unled = node.raft.term <= INITIAL.term.0;
-        let fresh = unled || config.has(Planted::VoteAfterRestart);
+        let fresh = unled || config.has_planted_bug(Planted::VoteAfterRestart);
         // A region's only peer may vote right after a restart, because no other peer can hold a lease. Being the only
         // voter is not enough: a learner may be a just-demoted leader whose lease is still valid.
         let alone = region.peers.len() == 1;
@@ -164,10 +164,10 @@ impl Replica {
             changes: Changes::default(),
             unknown_peers: UnknownPeers::default(),
             truncation,
-            snapshots: Snapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
+            snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
             applied,
             hibernation: Hibernation::default(),
-            writes: PendingWrites { applying: applied.index, ..PendingWrites::default() },
+            writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
             config,
             region,
             peer,
@@ -232,7 +232,7 @@ impl Replica {
         Term(self.node.raft.term)
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
@@ -253,33 +253,33 @@ impl Replica {
         if self.snapshots.tick(&mut out.snapshots) {
             self.node.mut_store().offer(None);
         }
-        if !self.may_stand() {
+        if !self.can_campaign() {
             return false;
         }
         if !may_lead {
-            self.let_others_stand();
+            self.postpone_campaign();
         }
         let active = self.node.tick()
             || self.is_sole_voter()
-            || self.proposals.any()
+            || self.proposals.has_pending()
             || self.reads.len() > 0
-            || self.changes.any()
+            || self.changes.has_pending()
             || membership::is_joint(&self.region);
         self.tick_merge();
         let (role, leader_known) = (self.node.raft.state, self.leader().is_some());
-        if may_lead && self.election.stands_eagerly(self.term(), role, leader_known) {
+        if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.node.campaign();
         }
-        self.notice_changes(now, out);
+        self.handle_role_change(now, out);
         self.proposals.tick(&mut out.replies);
         let timed_out = RegionError::not_leader(self.region.id, None, self.term());
         self.reads.tick(&timed_out, &mut out.replies);
         self.tick_leader_transfer(out);
         self.resign_as_learner(now);
-        self.ask_who_leads(out);
+        self.check_stale_state(out);
         self.tick_idle();
-        active || self.is_asleep() || self.node.has_ready()
+        active || self.is_hibernating() || self.node.has_ready()
     }
 
     /// Returns whether this replica is the region's only voter.
@@ -298,7 +298,7 @@ impl Replica {
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"
             );
         }
-        self.notice_changes(now, out);
+        self.handle_role_change(now, out);
     }
 
     fn try_receive(
@@ -306,17 +306,18 @@ impl Replica {
         now: Instant,
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
-    ) -> Result<(), message::DroppedMessage> {
+    ) -> Result<(), message::DropReason> {
         let mut message = message::decode(envelope)?;
         if message.to != self.peer.id.0 {
-            return Err(message::DroppedMessage("it is for another peer"));
+            return Err(message::DropReason("it is for another peer"));
         }
         let from = self.sender(&message, envelope)?;
         message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
         let kind = message.get_msg_type();
-        self.refuse_in_frame(&message)?;
+        self.reject_inline_snapshot(&message)?;
         // A just-restarted replica may still back a leader's lease.
-        let may_vote = !self.election.silent() && (self.is_initialised() || self.config.votes_without_data);
+        let may_vote =
+            !self.election.is_in_restart_vote_delay() && (self.is_initialised() || self.config.votes_without_data);
         if message::asks_for_vote(kind) && !may_vote {
             debug!(region = self.region.id.0, from = from.id.0, "this replica may not vote yet");
             return Ok(());
@@ -326,7 +327,7 @@ impl Replica {
             self.hibernation.on_leader_message();
         }
         if current {
-            self.disturbed_by(envelope, kind, from.id);
+            self.wake_on_message(envelope, kind, from.id);
         } else {
             self.wake();
         }
@@ -335,21 +336,21 @@ impl Replica {
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
                 self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let (index, term) = (LogIndex(envelope.absorbed_index), Term(envelope.absorbed_term));
-                self.told_of_merge(Position { index, term });
+                self.on_merge_committed(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
                 // Accept TimeoutNow only from the current leader. The election that it starts bypasses the leader's
                 // lease, which is safe only if that leader has given the lease up.
-                return Err(message::DroppedMessage("only the leader hands over"));
+                return Err(message::DropReason("only the leader hands over"));
             }
-            MessageType::MsgTimeoutNow if !self.may_stand() => {
-                return Err(message::DroppedMessage("it hands over to a replica that is taking a snapshot"));
+            MessageType::MsgTimeoutNow if !self.can_campaign() => {
+                return Err(message::DropReason("it hands over to a replica that is taking a snapshot"));
             }
             MessageType::MsgHeartbeatResponse => {
-                if let Some((sent, context)) = lease::unstamp(message.take_context()) {
+                if let Some((sent, context)) = lease::split_send_time(message.take_context()) {
                     let committed = LogIndex(self.node.raft.raft_log.committed);
-                    let frozen = self.changes.splits_between(self.applied.index, committed);
-                    if current && self.leads() && !frozen {
+                    let frozen = self.changes.has_unapplied_range_change(self.applied.index, committed);
+                    if current && self.is_leader() && !frozen {
                         self.lease.acknowledge(from.id, sent, now);
                     }
                     message.context = context;
@@ -358,7 +359,7 @@ impl Replica {
             MessageType::MsgAppendResponse
                 if current && !message.reject && self.needs_acknowledgement(from, message.index) =>
             {
-                out.needed.push(from.store);
+                out.quorum_stores.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
                 // The voter has chosen another candidate, so this may be a split vote. Treat the election timeout as
@@ -372,7 +373,7 @@ impl Replica {
         // Ignore the error: raft-rs refuses only messages from non-members here.
         self.node.step(message).unwrap_or_default();
         if kind == MessageType::MsgHeartbeat && current && envelope.sleeps {
-            self.sleep_if_level(now, commit);
+            self.hibernate_if_caught_up(now, commit);
         }
         Ok(())
     }
@@ -393,7 +394,7 @@ impl Replica {
         if self.node.raft.lead_transferee.is_some() {
             return Err(self.not_leader());
         }
-        if self.is_silenced() {
+        if self.has_prepared_merge() {
             return Err(RegionError::merging(self.region.id));
         }
         if request.bytes > PROPOSAL_BYTES_AT_MOST {
@@ -401,7 +402,7 @@ impl Replica {
                 format!("a batch of {} bytes is above the {PROPOSAL_BYTES_AT_MOST} a proposal may have", request.bytes);
             return Err(RegionError { kind: None, message });
         }
-        if !self.config.has(Planted::StaleEpoch) {
+        if !self.config.has_planted_bug(Planted::StaleEpoch) {
             crate::apply::check_keys(&self.region, &request.ops)?;
         }
         if !self.proposals.has_room(request.bytes, &self.config.limits) {
@@ -411,10 +412,10 @@ impl Replica {
     }
 
     fn check_target(&self, target: &Target) -> Result<(), RegionError> {
-        if !self.leads() || target.term.is_some_and(|term| term != self.term()) {
+        if !self.is_leader() || target.term.is_some_and(|term| term != self.term()) {
             return Err(self.not_leader());
         }
-        if target.epoch != self.region.epoch && !self.config.has(Planted::StaleEpoch) {
+        if target.epoch != self.region.epoch && !self.config.has_planted_bug(Planted::StaleEpoch) {
             return Err(self.epoch_mismatch());
         }
         if self.refuses_reads() {
@@ -424,7 +425,7 @@ impl Replica {
     }
 
     /// Queues a ReadIndex request, or answers it with a refusal.
-    pub(crate) fn read(&mut self, ticket: RequestId, target: &Target, out: &mut Outbox) {
+    pub(crate) fn request_read_index(&mut self, ticket: RequestId, target: &Target, out: &mut Outbox) {
         self.wake();
         let refusal = match self.check_target(target) {
             Err(refusal) => refusal,
@@ -439,29 +440,29 @@ impl Replica {
     /// Starts an election now, unless the replica has just restarted or is installing a snapshot.
     pub(crate) fn campaign(&mut self, now: Instant, out: &mut Outbox) {
         self.wake();
-        if !self.election.silent() && self.may_stand() {
+        if !self.election.is_in_restart_vote_delay() && self.can_campaign() {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.node.campaign();
-            self.notice_changes(now, out);
+            self.handle_role_change(now, out);
         }
     }
 
     /// Starts an election at once in a region that was just split off a region led by this store. The new region has
     /// never had a leader, so pre-vote is skipped, as it is in a leader transfer.
-    pub(crate) fn stand_at_birth(&mut self, now: Instant, out: &mut Outbox) {
+    pub(crate) fn campaign_after_split(&mut self, now: Instant, out: &mut Outbox) {
         let own_id = self.peer.id.0;
         let mut message = raft::eraftpb::Message { to: own_id, from: own_id, ..Default::default() };
         message.set_msg_type(MessageType::MsgTimeoutNow);
         // Ignore the error: campaigning fails only while a membership change is not yet applied.
         let _ = self.node.step(message);
-        self.notice_changes(now, out);
+        self.handle_role_change(now, out);
     }
 
     /// Makes a leader probe its peer on `store` again after lost messages. Returns whether there is such a peer to
     /// probe.
-    pub(crate) fn unreachable(&mut self, store: StoreId) -> bool {
+    pub(crate) fn report_unreachable(&mut self, store: StoreId) -> bool {
         match self.region.peer_on(store) {
-            Some(peer) if self.leads() => {
+            Some(peer) if self.is_leader() => {
                 self.node.report_unreachable(peer.id.0);
                 true
             }
@@ -470,14 +471,14 @@ impl Replica {
     }
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
-    pub(crate) fn persisted(&mut self, number: u64) {
-        self.writes.persisted = self.writes.persisted.max(number);
+    pub(crate) fn on_persisted(&mut self, number: u64) {
+        self.writes.persisted_ready = self.writes.persisted_ready.max(number);
         self.node.on_persist_ready(number);
-        self.snapshot_persisted(number);
+        self.on_snapshot_persisted(number);
     }
 
     /// Records that the entries up to `position` were applied, and answers their proposals and reads.
-    pub(crate) fn applied(&mut self, position: Position, outcomes: Vec<EntryOutcome>, out: &mut Outbox) {
+    pub(crate) fn on_applied(&mut self, position: Position, outcomes: Vec<EntryOutcome>, out: &mut Outbox) {
         assert!(
             self.applied.index < position.index,
             "region {}: applied goes from {:?} to {position:?}",
@@ -487,7 +488,7 @@ impl Replica {
         self.applied = position;
         for mut outcome in outcomes {
             if let Some(change) = outcome.change.take() {
-                self.region_changed(outcome.position, change, out);
+                self.on_region_changed(outcome.position, change, out);
             }
             for refusal in outcome.proposals.iter_mut().filter_map(|p| p.as_mut().err()) {
                 if matches!(refusal.kind, Some(wire::region_error::Kind::EpochMismatch(_))) {
@@ -496,31 +497,31 @@ impl Replica {
                     *refusal = self.epoch_mismatch();
                 }
             }
-            self.proposals.applied(outcome, &mut out.replies);
+            self.proposals.on_applied(outcome, &mut out.replies);
         }
         self.node.advance_apply_to(position.index.0);
-        self.reads.applied(self.applied.index, &mut out.replies);
+        self.reads.on_applied(self.applied.index, &mut out.replies);
         self.node.mut_store().shrink_cache(position.index);
     }
 
     /// Fails all pending requests, because the replica is being removed or replaced by a newer peer.
-    pub(crate) fn end(&mut self, out: &mut Outbox) {
+    pub(crate) fn fail_pending_requests(&mut self, out: &mut Outbox) {
         let error = RegionError::region_not_found(self.region.id);
         let doubt = "the replica was removed from its store on the way";
-        self.proposals.end(&error, doubt, &mut out.replies);
-        self.reads.fail(&error, &mut out.replies);
-        self.changes.end(&error, doubt, &mut out.replies);
+        self.proposals.fail_on_removal(&error, doubt, &mut out.replies);
+        self.reads.fail_all(&error, &mut out.replies);
+        self.changes.fail_all(&error, doubt, &mut out.replies);
         self.snapshots.close(&mut out.snapshots);
     }
 
     /// Records that the state engine is durable up to this applied index.
-    pub(crate) fn engine_synced(&mut self, applied: LogIndex) {
-        self.truncation.synced(applied);
+    pub(crate) fn on_engine_synced(&mut self, applied: LogIndex) {
+        self.truncation.on_engine_synced(applied);
     }
 
     /// Returns whether the replica has applied entries that the state engine has not synced.
     pub(crate) fn wants_engine_sync(&self) -> bool {
-        self.truncation.lacks(self.applied.index)
+        self.truncation.needs_engine_sync(self.applied.index)
     }
 
     pub(crate) fn applied_index(&self) -> LogIndex {
@@ -528,35 +529,35 @@ impl Replica {
     }
 
     /// Reacts to a change of role or term. Call it after anything that may cause one.
-    fn notice_changes(&mut self, now: Instant, out: &mut Outbox) {
+    fn handle_role_change(&mut self, now: Instant, out: &mut Outbox) {
         self.set_election_timeout();
-        let leadership = (self.leads(), self.term());
-        let stepped_down = !leadership.0 && self.election.led == (true, leadership.1);
+        let leadership = (self.is_leader(), self.term());
+        let stepped_down = !leadership.0 && self.election.last_leadership == (true, leadership.1);
         self.election.lost_quorum = (self.election.lost_quorum || stepped_down) && self.leader().is_none();
-        if leadership == self.election.led {
+        if leadership == self.election.last_leadership {
             return;
         }
-        if self.election.led.0 {
+        if self.election.last_leadership.0 {
             info!(
                 region = self.region.id.0,
                 peer = self.peer.id.0,
                 term = leadership.1.0,
-                led_in = self.election.led.1.0,
+                led_in = self.election.last_leadership.1.0,
                 leader = self.leader().map(|l| l.id.0),
                 "leadership lost: a higher term was seen or no quorum answers"
             );
             let error = self.not_leader();
-            self.proposals.leadership_lost(&error, self.config.election_ticks, &mut out.replies);
-            self.reads.fail(&error, &mut out.replies);
-            self.changes.leadership_lost(self.config.election_ticks, &mut out.replies);
+            self.proposals.on_leadership_lost(&error, self.config.election_ticks, &mut out.replies);
+            self.reads.fail_all(&error, &mut out.replies);
+            self.changes.on_leadership_lost(self.config.election_ticks, &mut out.replies);
             self.node.skip_bcast_commit(true);
         }
         if leadership.0 {
             info!(region = self.region.id.0, peer = self.peer.id.0, term = leadership.1.0, "elected leader");
             self.lease.start(leadership.1, now);
         }
-        self.election.led = leadership;
-        self.changes.merging.led_anew();
+        self.election.last_leadership = leadership;
+        self.changes.merge_progress.on_leader_change();
     }
 
     fn set_election_timeout(&mut self) {
@@ -568,12 +569,12 @@ impl Replica {
 
     /// Turns the queued requests and raft-rs's `Ready`s into messages, log writes and apply tasks. Call it once after
     /// each batch of events.
-    pub(crate) fn collect(&mut self, now: Instant, out: &mut Outbox) {
-        self.notice_changes(now, out);
+    pub(crate) fn collect_output(&mut self, now: Instant, out: &mut Outbox) {
+        self.handle_role_change(now, out);
         self.propose_waiting(out);
         self.drive_membership(now, out);
         self.drive_leader_transfer(now, out);
-        if self.reads.has_waiting() && self.leads() && self.node.raft.commit_to_current_term() {
+        if self.reads.has_waiting() && self.is_leader() && self.node.raft.commit_to_current_term() {
             let context = self.reads.start_round(self.config.election_ticks);
             self.node.read_index(context);
         }
@@ -581,47 +582,47 @@ impl Replica {
             return;
         }
         while self.node.has_ready() {
-            self.take_ready(now, out);
+            self.handle_ready(now, out);
         }
-        self.reads.applied(self.applied.index, &mut out.replies);
-        self.cut_log(out);
-        self.order_snapshot(out);
+        self.reads.on_applied(self.applied.index, &mut out.replies);
+        self.truncate_log(out);
+        self.request_snapshot_build(out);
     }
 
     fn propose_waiting(&mut self, out: &mut Outbox) {
         while self.proposals.has_waiting() {
-            let Some(mut entry) = self.proposals.next_entry(self.term()) else { return };
+            let Some(mut entry) = self.proposals.take_batch(self.term()) else { return };
             match self.node.propose(Vec::new(), std::mem::take(&mut entry.data)) {
                 Ok(()) => {
                     let index = LogIndex(self.node.raft.raft_log.last_index());
-                    self.proposals.proposed(entry, Position { index, term: self.term() });
+                    self.proposals.on_proposed(entry, Position { index, term: self.term() });
                 }
                 Err(e) => {
                     debug!(region = self.region.id.0, term = self.term().0, error = %e, "Raft dropped a proposal");
-                    self.proposals.dropped(entry, &self.not_leader(), &mut out.replies);
+                    self.proposals.on_dropped(entry, &self.not_leader(), &mut out.replies);
                 }
             }
         }
     }
 
-    fn take_ready(&mut self, now: Instant, out: &mut Outbox) {
+    fn handle_ready(&mut self, now: Instant, out: &mut Outbox) {
         let mut ready = self.node.ready();
         let number = ready.number();
         for state in ready.take_read_states() {
-            self.reads.confirmed(&state.request_ctx, LogIndex(state.index));
+            self.reads.on_confirmed(&state.request_ctx, LogIndex(state.index));
         }
         let entries = ready.take_entries();
         if !ready.snapshot().is_empty() {
             self.restart_log(number);
         }
-        self.truncation.appended(&entries);
+        self.truncation.on_appended(&entries);
         let storage = self.node.mut_store();
         // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
         storage.append(&entries);
         if let Some(hard_state) = ready.hs() {
             let known_state = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (known_state.term, known_state.vote) {
-                self.writes.voted = number;
+                self.writes.vote_ready = number;
             }
             storage.set_hard_state(hard_state.clone());
         }
@@ -629,10 +630,10 @@ impl Replica {
             // A `Ready` that only advances the commit index is not written, since the apply state records that index
             // too.
             let mut hard_state = storage.hard_state().clone();
-            if self.config.has(Planted::ForgetVote) {
+            if self.config.has_planted_bug(Planted::ForgetVote) {
                 hard_state.vote = 0;
             }
-            out.log(self.region.id, entries, hard_state);
+            out.append_log(self.region.id, entries, hard_state);
         }
         let (snapshots, messages) =
             ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
@@ -640,55 +641,63 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        match self.writes.voted > self.writes.persisted {
+        match self.writes.vote_ready > self.writes.persisted_ready {
             true => promises.splice(..0, messages).for_each(drop),
-            false => out.messages.extend(self.envelopes(messages, now)),
+            false => out.messages.extend(self.wrap_messages(messages, now)),
         }
-        if self.config.has(Planted::AckBeforeSync) {
+        if self.config.has_planted_bug(Planted::AckBeforeSync) {
             let early = |m: &raft::eraftpb::Message| {
                 matches!(m.get_msg_type(), MessageType::MsgAppendResponse | MessageType::MsgRequestVoteResponse)
             };
             let (now_already, later) = promises.into_iter().partition(early);
-            out.messages.extend(self.envelopes(now_already, now));
+            out.messages.extend(self.wrap_messages(now_already, now));
             promises = later;
         }
-        let promises = self.envelopes(promises, now);
+        let promises = self.wrap_messages(promises, now);
         let committed = ready.take_committed_entries();
-        self.writes.applying = committed.last().map_or(self.writes.applying, |last| LogIndex(last.index));
-        let committed = self.hold_back(committed, out);
-        out.apply(&self.region, committed);
-        let wait = ready.must_sync() || self.writes.held > self.writes.persisted;
+        self.writes.applying_index = committed.last().map_or(self.writes.applying_index, |last| LogIndex(last.index));
+        let committed = self.defer_commit_merge(committed, out);
+        out.queue_apply(&self.region, committed);
+        let wait = ready.must_sync() || self.writes.held_ready > self.writes.persisted_ready;
         self.node.advance_append_async(ready);
         if wait {
-            self.writes.held = number;
-            out.hold(self.region.id, number, promises);
+            self.writes.held_ready = number;
+            out.hold_until_persisted(self.region.id, number, promises);
         } else {
             out.messages.extend(promises);
-            self.persisted(number);
+            self.on_persisted(number);
         }
         let send = |message| self.send_snapshot(message, now, out);
         Vec::into_iter(snapshots).for_each(send);
     }
 
-    fn envelopes(&mut self, messages: Vec<raft::eraftpb::Message>, now: Instant) -> Vec<(StoreId, wire::RaftMessage)> {
-        messages.into_iter().filter_map(|message| self.envelope(message, now)).collect()
+    fn wrap_messages(
+        &mut self,
+        messages: Vec<raft::eraftpb::Message>,
+        now: Instant,
+    ) -> Vec<(StoreId, wire::RaftMessage)> {
+        messages.into_iter().filter_map(|message| self.wrap_message(message, now)).collect()
     }
 
-    fn envelope(&mut self, mut message: raft::eraftpb::Message, now: Instant) -> Option<(StoreId, wire::RaftMessage)> {
+    fn wrap_message(
+        &mut self,
+        mut message: raft::eraftpb::Message,
+        now: Instant,
+    ) -> Option<(StoreId, wire::RaftMessage)> {
         let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.peer(message.to.into()))?;
         let mut replicated = 0;
         let kind = message.get_msg_type();
         match kind {
             MessageType::MsgHeartbeat => {
-                message.context = lease::stamp(now, &message.context);
+                message.context = lease::prepend_send_time(now, &message.context);
                 replicated = self.truncatable_index().0;
             }
-            MessageType::MsgTimeoutNow if !self.config.has(Planted::TransferKeepsLease) => {
+            MessageType::MsgTimeoutNow if !self.config.has_planted_bug(Planted::TransferKeepsLease) => {
                 self.lease.end_for_this_term();
             }
             _ => {}
         }
-        let unheard = self.leads() && self.node.raft.prs().get(message.to).is_some_and(|p| p.matched == 0);
+        let unheard = self.is_leader() && self.node.raft.prs().get(message.to).is_some_and(|p| p.matched == 0);
         let bytes = protobuf::Message::write_to_bytes(&message).expect("raft-rs's messages are complete");
         let envelope = wire::RaftMessage {
             region_id: self.region.id.0,
@@ -697,22 +706,26 @@ impl Replica {
             epoch: Some(self.region.epoch.into()),
             message: Bytes::from(bytes),
             replicated,
-            sleeps: self.says_sleep(kind),
+            sleeps: self.needs_hibernate_flag(kind),
             range: (unheard || message::asks_for_vote(kind)).then(|| (&self.region.range).into()),
-            absorbed_index: if kind == MessageType::MsgHeartbeat { self.absorbed().index.0 } else { 0 },
-            absorbed_term: if kind == MessageType::MsgHeartbeat { self.absorbed().term.0 } else { 0 },
+            absorbed_index: if kind == MessageType::MsgHeartbeat {
+                self.last_commit_merge_position().index.0
+            } else {
+                0
+            },
+            absorbed_term: if kind == MessageType::MsgHeartbeat { self.last_commit_merge_position().term.0 } else { 0 },
             ..wire::RaftMessage::default()
         };
         Some((to.store, envelope))
     }
 
-    fn cut_log(&mut self, out: &mut Outbox) {
-        if self.leads() {
+    fn truncate_log(&mut self, out: &mut Outbox) {
+        if self.is_leader() {
             self.truncation.set_truncatable_index(self.truncatable_index());
         }
-        let unsafe_end = self.config.has(Planted::TruncateUnsynced).then_some(self.applied.index);
+        let unsafe_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
         let last = self.node.store().last().index;
-        let Some(index) = self.truncation.due(last, unsafe_end) else { return };
+        let Some(index) = self.truncation.due_index(last, unsafe_end) else { return };
         let at = match raft::Storage::term(self.node.store(), index.0) {
             Ok(term) => Position { index, term: Term(term) },
             Err(e) => {
@@ -722,29 +735,29 @@ impl Replica {
         };
         debug!(region = self.region.id.0, peer = self.peer.id.0, index = at.index.0, "the log is cut");
         self.node.mut_store().truncate(at);
-        self.truncation.cut(at.index);
+        self.truncation.on_truncated(at.index);
         out.truncate(self.region.id, at);
     }
 
     /// Returns the applied index to announce with a resolved timestamp, for follower reads. Returns `None` unless this
     /// replica leads the region in `epoch` under a valid lease.
-    pub(crate) fn resolves(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
-        let merging = self.refuses_reads() && !self.config.has(Planted::ResolveMerging);
+    pub(crate) fn resolved_ts_index(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
+        let merging = self.refuses_reads() && !self.config.has_planted_bug(Planted::ResolveMerging);
         let until = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
-        let alone = self.knows_all_before() && !merging && until.is_some_and(|until| now < until);
+        let alone = self.has_applied_current_term() && !merging && until.is_some_and(|until| now < until);
         (alone && self.region.epoch == epoch).then_some(self.applied.index)
     }
 
     /// Returns whether this replica leads and has applied an entry of its own term. It has then also applied everything
     /// that earlier leaders committed.
-    fn knows_all_before(&self) -> bool {
-        self.leads() && self.node.raft.apply_to_current_term()
+    fn has_applied_current_term(&self) -> bool {
+        self.is_leader() && self.node.raft.apply_to_current_term()
     }
 
     /// Returns the replica's state for publishing to readers and PD.
-    pub(crate) fn seen(&self, now: Instant) -> ReplicaObservation {
+    pub(crate) fn observation(&self, now: Instant) -> ReplicaObservation {
         let raft = &self.node.raft;
-        let serves = self.knows_all_before() && !self.refuses_reads();
+        let serves = self.has_applied_current_term() && !self.refuses_reads();
         let until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
         let view = ReplicaView {
             region: self.region.clone(),
@@ -755,13 +768,13 @@ impl Replica {
             leader: self.leader(),
             serves,
             merging: self.refuses_reads(),
-            merged_away: self.merged_away().is_some(),
+            merged_away: self.merged_into().is_some(),
             lease_until: until,
-            asleep: self.is_asleep(),
-            restorations: self.snapshots.restorations(),
+            asleep: self.is_hibernating(),
+            restorations: self.snapshots.install_sequence(),
             lost_quorum: self.election.lost_quorum,
         };
-        let progress = if self.leads() { self.progress(now) } else { Vec::new() };
+        let progress = if self.is_leader() { self.progress(now) } else { Vec::new() };
         ReplicaObservation { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }
     }
 }

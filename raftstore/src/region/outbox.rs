@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::{Epoch, Region, RegionId, StoreId, wire};
 use raft::eraftpb::{Entry, HardState};
 
-use super::{propose::Replies, resolved_ts::ResolvedTsMark, snapshot::SnapshotOrders};
+use super::{propose::Replies, resolved_ts::ResolvedTsMark, snapshot::SnapshotTaskBatch};
 use crate::{
     effect::{ApplyTask, ApplyWork, ReplicaObservation},
     log::{LogBatch, Position, RegionLog},
@@ -19,37 +19,37 @@ pub(crate) type AddressedMessage = (StoreId, wire::RaftMessage);
 pub(crate) struct MessagesAfterPersist {
     pub(crate) region: RegionId,
     /// The sequence number of the raft-rs `Ready` that produced the messages.
-    pub(crate) number: u64,
+    pub(crate) ready_number: u64,
     pub(crate) messages: Vec<AddressedMessage>,
 }
 
 /// The combined output of all replicas for one batch of events (one `StoreCore::turn`).
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) seen: Vec<ReplicaObservation>,
+    pub(crate) observations: Vec<ReplicaObservation>,
     pub(crate) replies: Replies,
     /// New resolved timestamps of local replicas, for follower reads.
     pub(crate) resolved: Vec<(RegionId, ResolvedTsMark)>,
     /// The messages that may be sent immediately.
     pub(crate) messages: Vec<AddressedMessage>,
-    pub(crate) held: Vec<MessagesAfterPersist>,
+    pub(crate) held_messages: Vec<MessagesAfterPersist>,
     /// The stores whose append response was needed to complete a quorum. Appends to them will not be delayed.
-    pub(crate) needed: Vec<StoreId>,
+    pub(crate) quorum_stores: Vec<StoreId>,
     batch: LogBatch,
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
-    pub(crate) apply: Vec<ApplyTask>,
+    pub(crate) apply_tasks: Vec<ApplyTask>,
     /// The pending creations and deletions of regions' Raft logs. They are kept apart, because they must be written
     /// before any other log change of the same region.
-    begun: BTreeMap<RegionId, RegionLog>,
-    pub(crate) snapshots: SnapshotOrders,
+    log_resets: BTreeMap<RegionId, RegionLog>,
+    pub(crate) snapshots: SnapshotTaskBatch,
     /// The regions whose replica was removed while this batch of events was processed, each with the neighbour into
     /// which it was merged, if any.
-    pub(crate) gone: Vec<(RegionId, Option<RegionId>)>,
+    pub(crate) removed_regions: Vec<(RegionId, Option<RegionId>)>,
     /// The replicas that must be removed.
-    pub(crate) removed: Vec<Removal>,
+    pub(crate) pending_removals: Vec<Removal>,
     /// The regions whose replica has started to defer a CommitMerge entry until the merge's source has caught up.
-    pub(crate) gated: Vec<RegionId>,
+    pub(crate) deferred_merges: Vec<RegionId>,
     /// A region whose log has lost acknowledged entries; see [`crate::Effects::lost_log`].
     pub(crate) lost_log: Option<RegionId>,
 }
@@ -63,29 +63,29 @@ pub(crate) struct Removal {
     pub(crate) reason: &'static str,
     /// Set if the region was merged into a neighbour: that neighbour's id and epoch version; see
     /// [`crate::keys::Tombstone::merged`].
-    pub(crate) merged: Option<(RegionId, u64)>,
+    pub(crate) merged_into: Option<(RegionId, u64)>,
 }
 
 impl Outbox {
     /// Creates an empty outbox. `snapshots` tells how many more outgoing Raft snapshots the store may start.
-    pub(crate) fn new(snapshots: SnapshotOrders) -> Self {
+    pub(crate) fn new(snapshots: SnapshotTaskBatch) -> Self {
         Outbox { snapshots, ..Outbox::default() }
     }
 
     /// Returns the region's entry in the pending log batch, adding one if needed. Replicas add their output one after
     /// another, so an existing entry can only be the last one.
-    fn change(&mut self, region: RegionId) -> &mut RegionLog {
+    fn region_log_mut(&mut self, region: RegionId) -> &mut RegionLog {
         if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
-            let begun = self.begun.remove(&region).unwrap_or_default();
+            let begun = self.log_resets.remove(&region).unwrap_or_default();
             self.batch.regions.push((region, begun));
         }
         &mut self.batch.regions.last_mut().expect("one was pushed").1
     }
 
     /// Adds entries and a hard state to the pending log batch, and marks that batch as needing a sync.
-    pub(crate) fn log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
+    pub(crate) fn append_log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
         self.sync = true;
-        let change = self.change(region);
+        let change = self.region_log_mut(region);
         if let Some(first) = entries.first() {
             change.entries.retain(|e| e.index < first.index);
         }
@@ -95,37 +95,37 @@ impl Outbox {
 
     /// Queues the log change `first`, which creates or deletes the region's Raft log. It is written before the region's
     /// other changes in the pending batch. Call it before `Replica::collect`.
-    pub(crate) fn begin_log(&mut self, region: RegionId, first: RegionLog) {
-        self.begun.insert(region, first);
+    pub(crate) fn reset_log(&mut self, region: RegionId, first: RegionLog) {
+        self.log_resets.insert(region, first);
     }
 
     /// Takes the complete log batch of all replicas.
     pub(crate) fn take_batch(&mut self) -> LogBatch {
-        self.batch.regions.extend(std::mem::take(&mut self.begun));
+        self.batch.regions.extend(std::mem::take(&mut self.log_resets));
         std::mem::take(&mut self.batch)
     }
 
     /// Adds a log truncation, which needs no sync.
     pub(crate) fn truncate(&mut self, region: RegionId, at: Position) {
-        self.change(region).truncated = Some(at);
+        self.region_log_mut(region).truncated = Some(at);
     }
 
     /// Holds back the messages of raft-rs's `Ready` with this `number`, until the log writes issued so far have
     /// completed.
-    pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
-        self.held.push(MessagesAfterPersist { region, number, messages });
+    pub(crate) fn hold_until_persisted(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
+        self.held_messages.push(MessagesAfterPersist { region, ready_number: number, messages });
     }
 
     /// Queues committed entries for apply. Consecutive calls for one region form one task.
-    pub(crate) fn apply(&mut self, region: &Arc<Region>, entries: Vec<Entry>) {
+    pub(crate) fn queue_apply(&mut self, region: &Arc<Region>, entries: Vec<Entry>) {
         if entries.is_empty() {
             return;
         }
-        match self.apply.last_mut() {
+        match self.apply_tasks.last_mut() {
             Some(ApplyTask { region: last, work: ApplyWork::Entries(first) }) if last.id == region.id => {
                 first.extend(entries);
             }
-            _ => self.apply.push(ApplyTask { region: region.clone(), work: ApplyWork::Entries(entries) }),
+            _ => self.apply_tasks.push(ApplyTask { region: region.clone(), work: ApplyWork::Entries(entries) }),
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) struct Proposals {
 }
 
 /// One entry's worth of proposals, taken from the queue.
-pub(super) struct NextEntry {
+pub(super) struct ProposalBatch {
     pub(super) data: Vec<u8>,
     tickets: Vec<RequestId>,
     bytes: usize,
@@ -81,7 +81,7 @@ impl Proposals {
     }
 
     /// Returns whether any proposal is unanswered.
-    pub(super) fn any(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         self.count > 0
     }
 
@@ -90,9 +90,9 @@ impl Proposals {
     }
 
     /// Takes one entry's worth of queued proposals, which were all validated in `term`; `None` if the queue is empty.
-    pub(super) fn next_entry(&mut self, term: Term) -> Option<NextEntry> {
+    pub(super) fn take_batch(&mut self, term: Term) -> Option<ProposalBatch> {
         let mut command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: None };
-        let mut entry = NextEntry { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
+        let mut entry = ProposalBatch { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
         while let Some(next) = self.waiting.front() {
             let full = entry.bytes + next.bytes > ENTRY_BYTES_ABOUT || entry.tickets.len() >= ENTRY_PROPOSALS_AT_MOST;
             if full && !entry.tickets.is_empty() {
@@ -111,13 +111,13 @@ impl Proposals {
     }
 
     /// Records that the entry was appended to the leader's log at `position`.
-    pub(super) fn proposed(&mut self, entry: NextEntry, position: Position) {
+    pub(super) fn on_proposed(&mut self, entry: ProposalBatch, position: Position) {
         debug_assert!(self.in_flight.back().is_none_or(|last| last.position.index < position.index));
         self.in_flight.push_back(InFlight { position, tickets: entry.tickets, bytes: entry.bytes });
     }
 
     /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
-    pub(super) fn dropped(&mut self, entry: NextEntry, error: &RegionError, replies: &mut Replies) {
+    pub(super) fn on_dropped(&mut self, entry: ProposalBatch, error: &RegionError, replies: &mut Replies) {
         self.bytes -= entry.bytes;
         self.count -= entry.tickets.len();
         entry.tickets.into_iter().for_each(|t| answer(replies, t, Err(error.clone().into())));
@@ -125,7 +125,7 @@ impl Proposals {
 
     /// Handles the loss of leadership: queued proposals fail with `error`. Those already in the log may still commit,
     /// so they wait up to `doubt_ticks` for their outcome.
-    pub(super) fn leadership_lost(&mut self, error: &RegionError, doubt_ticks: u32, replies: &mut Replies) {
+    pub(super) fn on_leadership_lost(&mut self, error: &RegionError, doubt_ticks: u32, replies: &mut Replies) {
         for waiting in self.waiting.drain(..) {
             self.bytes -= waiting.bytes;
             self.count -= 1;
@@ -136,16 +136,16 @@ impl Proposals {
 
     /// Fails all pending proposals, because the replica is being removed. Those not yet in the log fail with `error`.
     /// Those in the log may still commit, so they fail with an unknown outcome.
-    pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
-        self.leadership_lost(error, 0, replies);
+    pub(super) fn fail_on_removal(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
+        self.on_leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
             self.answer_proposal(entry, |_| Err(ProposeError::Unknown(doubt.into())), replies);
         }
     }
 
     /// Fails all unanswered proposals with `error`. The caller knows that none of them was or will be applied.
-    pub(super) fn refuse(&mut self, error: &RegionError, replies: &mut Replies) {
-        self.leadership_lost(error, 0, replies);
+    pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
+        self.on_leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
             self.answer_proposal(entry, |_| Err(error.clone().into()), replies);
         }
@@ -164,7 +164,7 @@ impl Proposals {
 
     /// Answers the proposals that were appended at the index of the entry that has just been applied. If another
     /// leader's entry took that index, they fail.
-    pub(super) fn applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
+    pub(super) fn on_applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
         let at = outcome.position.index;
         let mut settled: Vec<InFlight> =
             self.in_doubt.extract_if(.., |(_, entry)| entry.position.index == at).map(|(_, entry)| entry).collect();

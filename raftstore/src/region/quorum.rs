@@ -19,7 +19,7 @@ impl Replica {
     /// `index` had no quorum yet.
     pub(super) fn needs_acknowledgement(&self, from: Peer, index: u64) -> bool {
         let (others, needed) = self.voters_progress();
-        self.leads()
+        self.is_leader()
             && from.role == PeerRole::Voter
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
@@ -27,10 +27,10 @@ impl Replica {
     /// Returns whether appends to the follower on `store` may be delayed and batched. They may if the followers ranked
     /// before it (lower `rank`) already form a quorum with the leader. They are never delayed during a split, merge,
     /// membership change or leader transfer.
-    pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
-        let is_steady = self.leads()
+    pub(crate) fn can_defer_appends(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
+        let is_steady = self.is_leader()
             && self.node.raft.lead_transferee.is_none()
-            && !self.changes.any()
+            && !self.changes.has_pending()
             && !membership::is_joint(&self.region);
         let replicates = |progress: &Progress| progress.state == ProgressState::Replicate;
         let progress = self.region.peer_on(store).and_then(|peer| self.node.raft.prs().get(peer.id.0));

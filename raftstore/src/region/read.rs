@@ -24,7 +24,7 @@ struct ReadIndexBatch {
 pub(super) struct ReadIndexQueue {
     waiting: Vec<RequestId>,
     waiting_ticks: u32,
-    rounds: VecDeque<ReadIndexBatch>,
+    in_flight: VecDeque<ReadIndexBatch>,
     last_id: u64,
 }
 
@@ -48,7 +48,7 @@ impl ReadIndexQueue {
 
     /// How many readers have no answer yet.
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.rounds.iter().map(|r| r.tickets.len()).sum::<usize>()
+        self.waiting.len() + self.in_flight.iter().map(|r| r.tickets.len()).sum::<usize>()
     }
 
     /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
@@ -56,21 +56,21 @@ impl ReadIndexQueue {
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);
-        self.rounds.push_back(ReadIndexBatch { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
+        self.in_flight.push_back(ReadIndexBatch { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
         self.last_id.to_be_bytes().to_vec()
     }
 
     /// Records the read index that a quorum has confirmed for the ReadIndex request with this context.
-    pub(super) fn confirmed(&mut self, context: &[u8], index: LogIndex) {
+    pub(super) fn on_confirmed(&mut self, context: &[u8], index: LogIndex) {
         let Ok(id) = context.try_into().map(u64::from_be_bytes) else { return };
-        if let Some(round) = self.rounds.iter_mut().find(|r| r.id == id) {
+        if let Some(round) = self.in_flight.iter_mut().find(|r| r.id == id) {
             round.index = Some(index);
         }
     }
 
     /// Answers the reads whose read index is applied.
-    pub(super) fn applied(&mut self, applied: LogIndex, replies: &mut Replies) {
-        self.rounds.retain_mut(|round| {
+    pub(super) fn on_applied(&mut self, applied: LogIndex, replies: &mut Replies) {
+        self.in_flight.retain_mut(|round| {
             let ready = round.index.is_some_and(|index| index <= applied);
             if ready {
                 answer(replies, std::mem::take(&mut round.tickets), &Ok(()));
@@ -80,10 +80,10 @@ impl ReadIndexQueue {
     }
 
     /// Fails all pending reads with `error`.
-    pub(super) fn fail(&mut self, error: &RegionError, replies: &mut Replies) {
+    pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
         let error = Err(error.clone());
         answer(replies, std::mem::take(&mut self.waiting), &error);
-        self.rounds.drain(..).for_each(|round| answer(replies, round.tickets, &error));
+        self.in_flight.drain(..).for_each(|round| answer(replies, round.tickets, &error));
     }
 
     /// Counts down the reads' timeouts, and fails the expired ones with `error`.
@@ -94,9 +94,9 @@ impl ReadIndexQueue {
                 answer(replies, std::mem::take(&mut self.waiting), &Err(error.clone()));
             }
         }
-        self.rounds.iter_mut().for_each(|round| round.ticks_left = round.ticks_left.saturating_sub(1));
-        while self.rounds.front().is_some_and(|round| round.ticks_left == 0) {
-            let round = self.rounds.pop_front().expect("it has a front");
+        self.in_flight.iter_mut().for_each(|round| round.ticks_left = round.ticks_left.saturating_sub(1));
+        while self.in_flight.front().is_some_and(|round| round.ticks_left == 0) {
+            let round = self.in_flight.pop_front().expect("it has a front");
             answer(replies, round.tickets, &Err(error.clone()));
         }
     }

@@ -34,8 +34,8 @@ pub struct ResolvedTsMark {
 /// for which it has yet to apply enough of the log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResolvedTsState {
-    reached: Option<ResolvedTsMark>,
-    coming: Option<ResolvedTsMark>,
+    readable_mark: Option<ResolvedTsMark>,
+    pending_mark: Option<ResolvedTsMark>,
 }
 
 impl ResolvedTsState {
@@ -45,11 +45,11 @@ impl ResolvedTsState {
         let is_news = |known_mark: &ResolvedTsMark| {
             mark.epoch > known_mark.epoch || (mark.epoch == known_mark.epoch && mark.ts > known_mark.ts)
         };
-        if !self.reached.as_ref().is_none_or(is_news) {
+        if !self.readable_mark.as_ref().is_none_or(is_news) {
             return;
         }
-        if self.coming.as_ref().is_none_or(|coming| mark.epoch > coming.epoch) {
-            self.coming = Some(mark);
+        if self.pending_mark.as_ref().is_none_or(|coming| mark.epoch > coming.epoch) {
+            self.pending_mark = Some(mark);
         }
         self.advance(applied);
     }
@@ -57,18 +57,18 @@ impl ResolvedTsState {
     /// Returns the timestamp up to which a replica with this epoch and applied index can be read.
     pub fn readable(&mut self, epoch: Epoch, applied: LogIndex) -> Option<Timestamp> {
         self.advance(applied);
-        self.reached.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
+        self.readable_mark.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
     /// Returns the newest recorded resolved timestamp, even if the replica has not caught up enough to serve reads at
     /// it.
     pub fn latest(&self) -> Option<Timestamp> {
-        self.coming.or(self.reached).map(|mark| mark.ts)
+        self.pending_mark.or(self.readable_mark).map(|mark| mark.ts)
     }
 
     fn advance(&mut self, applied: LogIndex) {
-        if let Some(mark) = self.coming.take_if(|mark| mark.index <= applied) {
-            self.reached = Some(mark);
+        if let Some(mark) = self.pending_mark.take_if(|mark| mark.index <= applied) {
+            self.readable_mark = Some(mark);
         }
     }
 }

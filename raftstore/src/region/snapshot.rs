@@ -25,25 +25,25 @@ use crate::{
 /// Collects the snapshot tasks that replicas issue during one batch of events. `room` is how many more outgoing
 /// snapshots the store may keep.
 #[derive(Debug)]
-pub(crate) struct SnapshotOrders {
-    pub(crate) room: usize,
+pub(crate) struct SnapshotTaskBatch {
+    pub(crate) free_slots: usize,
     /// The stores whose disks are too full for a snapshot. None is built for or sent to them.
-    pub(crate) full: Arc<BTreeSet<StoreId>>,
+    pub(crate) full_stores: Arc<BTreeSet<StoreId>>,
     pub(crate) last_number: u64,
     pub(crate) tasks: Vec<SnapshotTask>,
 }
 
-impl Default for SnapshotOrders {
+impl Default for SnapshotTaskBatch {
     fn default() -> Self {
-        SnapshotOrders { room: KEPT_AT_MOST, full: Arc::default(), last_number: 0, tasks: Vec::new() }
+        SnapshotTaskBatch { free_slots: KEPT_AT_MOST, full_stores: Arc::default(), last_number: 0, tasks: Vec::new() }
     }
 }
 
-impl SnapshotOrders {
+impl SnapshotTaskBatch {
     /// Issues a task to build an outgoing snapshot, and returns its id. Returns `None` if the store already keeps the
     /// maximum number of outgoing snapshots.
-    fn make(&mut self, region: RegionId) -> Option<SnapshotId> {
-        self.room = self.room.checked_sub(1)?;
+    fn request_build(&mut self, region: RegionId) -> Option<SnapshotId> {
+        self.free_slots = self.free_slots.checked_sub(1)?;
         self.last_number += 1;
         let id = SnapshotId { region, number: self.last_number };
         self.tasks.push(SnapshotTask::Make(id));
@@ -51,12 +51,12 @@ impl SnapshotOrders {
     }
 
     fn discard(&mut self, id: SnapshotId) {
-        self.room += 1;
+        self.free_slots += 1;
         self.tasks.push(SnapshotTask::Discard(id));
     }
 
     /// Issues a task to delete the files of a received snapshot that is not needed.
-    pub(crate) fn refuse(&mut self, folder: String) {
+    pub(crate) fn discard_received(&mut self, folder: String) {
         self.tasks.push(SnapshotTask::Refuse(folder));
     }
 }
@@ -65,7 +65,7 @@ impl SnapshotOrders {
 struct RetainedSnapshot {
     id: SnapshotId,
     /// The index from which the log must be kept for the snapshot's receivers.
-    since: LogIndex,
+    keep_log_from: LogIndex,
     /// Whether the snapshot is built and offered to raft-rs.
     offered: bool,
     /// Whether the region's key range has changed since the snapshot was taken. A receiver might then be unable to
@@ -78,7 +78,7 @@ struct RetainedSnapshot {
 /// The stage of a snapshot that this replica is installing.
 enum IncomingSnapshotState {
     /// raft-rs has accepted the snapshot. Its installation waits for the replica's pending log writes and apply tasks.
-    Accepted(SnapshotMeta, String, Vec<EndingReplica>),
+    Accepted(SnapshotMeta, String, Vec<ReplicaToDestroy>),
     /// The snapshot is being written to the state engine in the background.
     Taking(SnapshotMeta, Vec<RegionId>),
     /// The snapshot is installed in the state engine, but raft-rs's `Ready` for it has not been handled yet.
@@ -91,13 +91,13 @@ enum IncomingSnapshotState {
 /// The stopped local replica of a region that was merged into another. It is destroyed when a snapshot of that other
 /// region, which includes the merge, is installed.
 #[derive(Clone, Debug)]
-pub(crate) struct EndingReplica {
+pub(crate) struct ReplicaToDestroy {
     pub(crate) region: Arc<Region>,
     pub(crate) tombstone: Tombstone,
 }
 
 /// A replica's outgoing and incoming snapshot.
-pub(super) struct Snapshots {
+pub(super) struct ReplicaSnapshots {
     region: RegionId,
     linger_ticks: u32,
     retained: Option<RetainedSnapshot>,
@@ -106,15 +106,15 @@ pub(super) struct Snapshots {
     installed_count: u64,
 }
 
-impl Snapshots {
+impl ReplicaSnapshots {
     pub(super) fn new(region: RegionId, linger_ticks: u32) -> Self {
-        Snapshots { region, linger_ticks, retained: None, incoming: None, installed_count: 0 }
+        ReplicaSnapshots { region, linger_ticks, retained: None, incoming: None, installed_count: 0 }
     }
 
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
     /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
     /// longer send.
-    pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
+    pub(super) fn request_build(&mut self, applied: LogIndex, orders: &mut SnapshotTaskBatch) -> bool {
         let stale = match &self.retained {
             Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
             Some(retained) => {
@@ -125,32 +125,32 @@ impl Snapshots {
         };
         let new_retained = |id| RetainedSnapshot {
             id,
-            since: applied,
+            keep_log_from: applied,
             offered: false,
             outdated: false,
             sending: BTreeSet::new(),
             ticks_left: self.linger_ticks,
         };
-        self.retained = orders.make(self.region).map(new_retained);
+        self.retained = orders.request_build(self.region).map(new_retained);
         stale
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
-    pub(super) fn outdate(&mut self) {
+    pub(super) fn mark_outdated(&mut self) {
         self.retained.iter_mut().for_each(|retained| retained.outdated = true);
     }
 
     /// Records the result of building an outgoing snapshot: `snapshot_index` is its log index, or `None` if building
     /// failed. Returns whether raft-rs may send the snapshot.
-    pub(super) fn made(
+    pub(super) fn on_build_finished(
         &mut self,
         id: SnapshotId,
         snapshot_index: Option<LogIndex>,
-        orders: &mut SnapshotOrders,
+        orders: &mut SnapshotTaskBatch,
     ) -> bool {
         match (&mut self.retained, snapshot_index) {
             (Some(retained), Some(index)) if retained.id == id && !retained.outdated => {
-                retained.since = index;
+                retained.keep_log_from = index;
                 retained.offered = true;
                 retained.ticks_left = self.linger_ticks;
                 true
@@ -170,7 +170,7 @@ impl Snapshots {
         peer: PeerId,
         to: StoreId,
         message: wire::RaftMessage,
-        orders: &mut SnapshotOrders,
+        orders: &mut SnapshotTaskBatch,
     ) -> bool {
         let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
             return false;
@@ -181,7 +181,7 @@ impl Snapshots {
     }
 
     /// Records the end of a transfer, and restarts the snapshot's expiry timer.
-    pub(super) fn sent(&mut self, id: SnapshotId, peer: PeerId) {
+    pub(super) fn on_transfer_finished(&mut self, id: SnapshotId, peer: PeerId) {
         if let Some(retained) = self.retained.as_mut().filter(|retained| retained.id == id) {
             retained.sending.remove(&peer);
             retained.ticks_left = self.linger_ticks;
@@ -190,7 +190,7 @@ impl Snapshots {
 
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
-    pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
+    pub(super) fn tick(&mut self, orders: &mut SnapshotTaskBatch) -> bool {
         let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
         else {
             return false;
@@ -206,7 +206,7 @@ impl Snapshots {
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
-        self.retained.as_ref().map(|retained| retained.since)
+        self.retained.as_ref().map(|retained| retained.keep_log_from)
     }
 
     /// Returns whether there is neither an outgoing nor an incoming snapshot.
@@ -216,17 +216,17 @@ impl Snapshots {
 
     /// Returns whether a received snapshot is being installed. Until that is done, the replica sends no messages and
     /// applies no entries.
-    pub(super) fn incoming(&self) -> bool {
+    pub(super) fn is_installing(&self) -> bool {
         self.incoming.is_some()
     }
 
     /// Returns a counter that is odd while a snapshot is being installed; see [`super::ReplicaView::restorations`].
-    pub(super) fn restorations(&self) -> u64 {
-        2 * self.installed_count + u64::from(self.incoming())
+    pub(super) fn install_sequence(&self) -> u64 {
+        2 * self.installed_count + u64::from(self.is_installing())
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
-    pub(super) fn arriving(&self) -> Option<&Region> {
+    pub(super) fn installing_region(&self) -> Option<&Region> {
         match &self.incoming {
             Some(
                 IncomingSnapshotState::Accepted(content, ..)
@@ -238,23 +238,23 @@ impl Snapshots {
     }
 
     /// Records that raft-rs has accepted a snapshot, whose files are in `folder`.
-    pub(super) fn accepted(&mut self, content: SnapshotMeta, folder: String) {
+    pub(super) fn on_accepted(&mut self, content: SnapshotMeta, folder: String) {
         debug_assert!(self.incoming.is_none());
         self.incoming = Some(IncomingSnapshotState::Accepted(content, folder, Vec::new()));
     }
 
     /// Registers the local replicas to destroy when the accepted snapshot is installed. Their regions were merged into
     /// this one.
-    pub(super) fn end_with(&mut self, replicas: Vec<EndingReplica>) {
+    pub(super) fn destroy_on_install(&mut self, replicas: Vec<ReplicaToDestroy>) {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => *ending = replicas,
             _ => debug_assert!(replicas.is_empty(), "a snapshot that is begun takes no more along"),
         }
     }
 
-    /// Takes back the replicas that `end_with` registered for destruction, so that the caller can destroy them itself.
+    /// Takes back the replicas that `destroy_on_install` registered for destruction, so that the caller can destroy them itself.
     /// The list is empty if the snapshot's installation has already started.
-    pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
+    pub(super) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
         match &mut self.incoming {
             Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
             _ => Vec::new(),
@@ -263,11 +263,11 @@ impl Snapshots {
 
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. `still` tells that the
     /// replica has no log write or apply task pending. If so, a waiting installation is started.
-    pub(super) fn blocks(
+    pub(super) fn blocks_ready(
         &mut self,
         still: bool,
-        task: impl FnOnce(SnapshotMeta, String, &[EndingReplica]) -> InstallTask,
-        orders: &mut SnapshotOrders,
+        task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
+        orders: &mut SnapshotTaskBatch,
     ) -> bool {
         match self.incoming.take() {
             Some(IncomingSnapshotState::Accepted(content, folder, ending)) if still => {
@@ -281,7 +281,7 @@ impl Snapshots {
     }
 
     /// Records that the snapshot has been installed. Returns the merged-away regions destroyed with it.
-    pub(super) fn taken(&mut self) -> Vec<RegionId> {
+    pub(super) fn on_installed(&mut self) -> Vec<RegionId> {
         let (incoming, ended) = match self.incoming.take() {
             Some(IncomingSnapshotState::Taking(content, ended)) => (Some(IncomingSnapshotState::Taken(content)), ended),
             other => (other, Vec::new()),
@@ -291,7 +291,7 @@ impl Snapshots {
     }
 
     /// Records the number of raft-rs's `Ready` for the installed snapshot, and returns the snapshot's metadata.
-    pub(super) fn ready(&mut self, number: u64) -> SnapshotMeta {
+    pub(super) fn record_ready_number(&mut self, number: u64) -> SnapshotMeta {
         let Some(IncomingSnapshotState::Taken(content)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
         };
@@ -301,7 +301,7 @@ impl Snapshots {
 
     /// Records that the raft-rs `Ready`s up to `number` are durable. Returns the snapshot's position if that completes
     /// its installation.
-    pub(super) fn persisted(&mut self, number: u64) -> Option<Position> {
+    pub(super) fn on_persisted(&mut self, number: u64) -> Option<Position> {
         match self.incoming {
             Some(IncomingSnapshotState::Persisting(mine, position)) if mine <= number => {
                 self.incoming = None;
@@ -313,18 +313,18 @@ impl Snapshots {
     }
 
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
-    /// stopped; see [`Snapshots::busy`].
-    pub(super) fn close(&mut self, orders: &mut SnapshotOrders) {
+    /// stopped; see [`ReplicaSnapshots::is_install_running`].
+    pub(super) fn close(&mut self, orders: &mut SnapshotTaskBatch) {
         if let Some(retained) = self.retained.take() {
             orders.discard(retained.id);
         }
         if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {
-            orders.refuse(folder);
+            orders.discard_received(folder);
         }
     }
 
     /// Returns whether a background task is installing a snapshot.
-    pub(super) fn busy(&self) -> bool {
+    pub(super) fn is_install_running(&self) -> bool {
         matches!(self.incoming, Some(IncomingSnapshotState::Taking(..)))
     }
 }
@@ -343,59 +343,62 @@ mod tests {
 
     #[test]
     fn one_is_made_offered_sent_and_discarded() {
-        let (mut snapshots, mut orders) = (Snapshots::new(REGION, 3), SnapshotOrders::default());
-        assert!(!snapshots.wanted(LogIndex(20), &mut orders));
-        assert!(!snapshots.wanted(LogIndex(21), &mut orders), "it is being made");
-        assert_eq!((orders.room, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
+        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        assert!(!snapshots.request_build(LogIndex(20), &mut orders));
+        assert!(!snapshots.request_build(LogIndex(21), &mut orders), "it is being made");
+        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
         let id = SnapshotId { region: REGION, number: 1 };
         assert_eq!(orders.tasks, [SnapshotTask::Make(id)]);
-        assert!(snapshots.made(id, Some(LogIndex(25)), &mut orders));
+        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
         assert!(snapshots.send(PeerId(2), StoreId(2), wire::RaftMessage::default(), &mut orders));
         (0..9).for_each(|_| assert!(!snapshots.tick(&mut orders), "it is on its way"));
-        assert!(!snapshots.wanted(LogIndex(30), &mut orders));
-        snapshots.sent(id, PeerId(2));
+        assert!(!snapshots.request_build(LogIndex(30), &mut orders));
+        snapshots.on_transfer_finished(id, PeerId(2));
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
         assert!(!snapshots.tick(&mut orders) && !snapshots.tick(&mut orders));
         assert!(snapshots.tick(&mut orders));
-        assert_eq!((orders.room, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
         assert_eq!(orders.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
 
     #[test]
     fn one_of_other_borders_is_sent_no_more() {
-        let (mut snapshots, mut orders) = (Snapshots::new(REGION, 3), SnapshotOrders::default());
-        snapshots.wanted(LogIndex(20), &mut orders);
+        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        snapshots.request_build(LogIndex(20), &mut orders);
         let id = SnapshotId { region: REGION, number: 1 };
-        assert!(snapshots.made(id, Some(LogIndex(25)), &mut orders));
-        let send = |snapshots: &mut Snapshots, peer| {
-            snapshots.send(PeerId(peer), StoreId(peer), wire::RaftMessage::default(), &mut SnapshotOrders::default())
+        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
+        let send = |snapshots: &mut ReplicaSnapshots, peer| {
+            snapshots.send(PeerId(peer), StoreId(peer), wire::RaftMessage::default(), &mut SnapshotTaskBatch::default())
         };
         assert!(send(&mut snapshots, 2));
-        snapshots.outdate();
+        snapshots.mark_outdated();
         assert!(!send(&mut snapshots, 3));
         assert!(!snapshots.tick(&mut orders), "it is on its way to another");
-        snapshots.sent(id, PeerId(2));
+        snapshots.on_transfer_finished(id, PeerId(2));
         assert!(snapshots.tick(&mut orders), "nobody waits for it to linger");
-        snapshots.wanted(LogIndex(30), &mut orders);
-        snapshots.outdate();
+        snapshots.request_build(LogIndex(30), &mut orders);
+        snapshots.mark_outdated();
         let second = SnapshotId { region: REGION, number: 2 };
-        assert!(!snapshots.made(second, Some(LogIndex(30)), &mut orders), "the borders moved while it was made");
-        assert_eq!((orders.room, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert!(
+            !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut orders),
+            "the borders moved while it was made"
+        );
+        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
     }
 
     #[test]
     fn a_stale_one_is_replaced_and_a_full_store_waits() {
-        let (mut snapshots, mut orders) = (Snapshots::new(REGION, 3), SnapshotOrders::default());
-        snapshots.wanted(LogIndex(20), &mut orders);
+        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        snapshots.request_build(LogIndex(20), &mut orders);
         let first = SnapshotId { region: REGION, number: 1 };
-        snapshots.made(first, Some(LogIndex(20)), &mut orders);
-        assert!(snapshots.wanted(LogIndex(90), &mut orders), "the old offer is taken back");
+        snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders);
+        assert!(snapshots.request_build(LogIndex(90), &mut orders), "the old offer is taken back");
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
-        assert!(!snapshots.made(first, Some(LogIndex(20)), &mut orders), "a late answer");
-        assert!(!snapshots.made(SnapshotId { number: 2, ..first }, None, &mut orders), "it failed");
-        assert_eq!(orders.room, KEPT_AT_MOST);
-        orders.room = 0;
-        snapshots.wanted(LogIndex(90), &mut orders);
+        assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders), "a late answer");
+        assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut orders), "it failed");
+        assert_eq!(orders.free_slots, KEPT_AT_MOST);
+        orders.free_slots = 0;
+        snapshots.request_build(LogIndex(90), &mut orders);
         assert_eq!(snapshots.log_needed_from(), None);
     }
 }

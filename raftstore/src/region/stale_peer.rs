@@ -58,9 +58,8 @@ impl UnknownPeers {
 }
 
 /// Extracts the sending peer and its epoch from an envelope.
-fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::DroppedMessage> {
-    let from =
-        envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::DroppedMessage("it names no sender"))?;
+fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::DropReason> {
+    let from = envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::DropReason("it names no sender"))?;
     Ok((from, envelope.epoch.map(Epoch::from).unwrap_or_default()))
 }
 
@@ -71,16 +70,16 @@ impl Replica {
         &mut self,
         message: &Message,
         envelope: &wire::RaftMessage,
-    ) -> Result<Peer, message::DroppedMessage> {
+    ) -> Result<Peer, message::DropReason> {
         if let Some(peer) = self.region.peer(message.from.into()) {
             return Ok(peer);
         }
         let (from, epoch) = sender_of(envelope)?;
         if from.id.0 != message.from {
-            return Err(message::DroppedMessage("its sender is not the one who wrote it"));
+            return Err(message::DropReason("its sender is not the one who wrote it"));
         }
         if epoch.conf_ver <= self.region.epoch.conf_ver {
-            return Err(message::DroppedMessage("its sender is no peer"));
+            return Err(message::DropReason("its sender is no peer"));
         }
         self.unknown_peers.remember(from);
         Ok(from)
@@ -88,10 +87,10 @@ impl Replica {
 
     /// Tells a removed peer of its removal when it requests votes or asks whether it is still a member. Returns whether
     /// the message is fully handled.
-    pub(crate) fn answer_stranger(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
+    pub(crate) fn notify_stale_peer(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
         let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
         let behind = match epoch.conf_ver {
-            0 => self.knows_all_before(),
+            0 => self.has_applied_current_term(),
             conf_ver => conf_ver < self.region.epoch.conf_ver,
         };
         let stale = self.is_initialised() && self.region.peer(from.id).is_none() && behind;
@@ -118,17 +117,17 @@ impl Replica {
     }
 
     /// Handles a removal notice from another peer: removes this replica if `now` is a newer membership without it.
-    pub(crate) fn told_of_removal(&self, now: Region, out: &mut Outbox) {
+    pub(crate) fn on_removal_notice(&self, now: Region, out: &mut Outbox) {
         let newer = now.id == self.region.id && now.epoch.conf_ver > self.region.epoch.conf_ver;
         if newer && now.peer(self.peer.id).is_none() {
             let reason = "another replica says that it is no peer any more";
-            out.removed.push(Removal { region: self.region.id, epoch: now.epoch, reason, merged: None });
+            out.pending_removals.push(Removal { region: self.region.id, epoch: now.epoch, reason, merged_into: None });
         }
     }
 
     /// Asks the known peers whether this replica is still a member, after a long time without a leader. Call it every
     /// tick.
-    pub(super) fn ask_who_leads(&mut self, out: &mut Outbox) {
+    pub(super) fn check_stale_state(&mut self, out: &mut Outbox) {
         let raft = &self.node.raft;
         let recent = raft.election_elapsed < self.config.election_ticks as usize;
         let hears = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && recent;

@@ -29,7 +29,7 @@ struct LogSize {
     total: u64,
     /// The total bytes of the entries that have been truncated from the log.
     truncated_bytes: u64,
-    milestones: VecDeque<(LogIndex, u64)>,
+    samples: VecDeque<(LogIndex, u64)>,
 }
 
 /// The state that determines how far the log may be truncated.
@@ -38,9 +38,9 @@ pub(super) struct Truncation {
     bounds: LogBounds,
     truncated: LogIndex,
     /// Entries up to this index will not be sent to any peer again.
-    dispensable: LogIndex,
+    truncatable: LogIndex,
     /// The applied index at the state engine's last sync.
-    synced: LogIndex,
+    synced_index: LogIndex,
     size: LogSize,
 }
 
@@ -50,43 +50,43 @@ impl Truncation {
         Truncation {
             bounds,
             truncated: truncated.index,
-            dispensable: truncated.index,
-            synced: applied,
+            truncatable: truncated.index,
+            synced_index: applied,
             size: LogSize::default(),
         }
     }
 
     pub(super) fn set_truncatable_index(&mut self, index: LogIndex) {
-        self.dispensable = self.dispensable.max(index);
+        self.truncatable = self.truncatable.max(index);
     }
 
     /// Returns the highest index up to which a leader has allowed truncation, as far as this replica knows.
-    pub(super) fn announced(&self) -> LogIndex {
-        self.dispensable
+    pub(super) fn truncatable_index(&self) -> LogIndex {
+        self.truncatable
     }
 
     /// Returns whether a power loss could lose some of the entries up to `applied` from the state engine.
-    pub(super) fn lacks(&self, applied: LogIndex) -> bool {
-        applied > self.synced
+    pub(super) fn needs_engine_sync(&self, applied: LogIndex) -> bool {
+        applied > self.synced_index
     }
 
-    pub(super) fn synced(&mut self, applied: LogIndex) {
-        self.synced = self.synced.max(applied);
+    pub(super) fn on_engine_synced(&mut self, applied: LogIndex) {
+        self.synced_index = self.synced_index.max(applied);
     }
 
     /// Adds the appended entries to the log's size. Overwritten entries are not subtracted, because they are rare.
-    pub(super) fn appended(&mut self, entries: &[Entry]) {
+    pub(super) fn on_appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
-        let milestone = self.size.milestones.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
+        let milestone = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
         if self.size.total - milestone >= self.bounds.bytes / MILESTONES {
-            self.size.milestones.push_back((LogIndex(last.index), self.size.total));
+            self.size.samples.push_back((LogIndex(last.index), self.size.total));
         }
     }
 
     /// Returns the index in the middle of the log if the log is too large, and otherwise `None`. Too large means above
     /// its entry limit or byte limit, multiplied by `times`.
-    pub(super) fn excess(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
+    pub(super) fn midpoint_if_oversized(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated.0);
         if entries > self.bounds.entries * times {
             return Some(LogIndex(self.truncated.0 + entries / 2));
@@ -96,23 +96,23 @@ impl Truncation {
             return None;
         }
         let middle = self.size.truncated_bytes + bytes / 2;
-        self.size.milestones.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
+        self.size.samples.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
     /// Returns the index up to which the log should be truncated now, or `None` if too few entries could be removed.
     /// Only tests pass `unsafe_end`: it overrides the index, to inject a bug.
-    pub(super) fn due(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
+    pub(super) fn due_index(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
         let end = match unsafe_end {
             Some(end) => end,
-            None => self.dispensable.min(self.synced).min(last),
+            None => self.truncatable.min(self.synced_index).min(last),
         };
         let worth = if unsafe_end.is_some() { 1 } else { self.bounds.cut_entries };
         (end.0 >= self.truncated.0 + worth).then_some(end)
     }
 
-    pub(super) fn cut(&mut self, at: LogIndex) {
+    pub(super) fn on_truncated(&mut self, at: LogIndex) {
         self.truncated = at;
-        while let Some((_, total)) = self.size.milestones.pop_front_if(|(index, _)| *index <= at) {
+        while let Some((_, total)) = self.size.samples.pop_front_if(|(index, _)| *index <= at) {
             self.size.truncated_bytes = total;
         }
     }
@@ -134,39 +134,39 @@ mod tests {
     fn the_log_is_cut_below_what_is_synced_and_what_peers_need() {
         let mut truncation = truncation();
         let last = LogIndex(9000);
-        truncation.synced(LogIndex(8000));
-        assert_eq!(truncation.due(last, None), None, "a peer has nothing");
+        truncation.on_engine_synced(LogIndex(8000));
+        assert_eq!(truncation.due_index(last, None), None, "a peer has nothing");
         truncation.set_truncatable_index(LogIndex(5000));
-        assert_eq!(truncation.due(last, None), Some(LogIndex(5000)));
-        truncation.cut(LogIndex(5000));
+        assert_eq!(truncation.due_index(last, None), Some(LogIndex(5000)));
+        truncation.on_truncated(LogIndex(5000));
         truncation.set_truncatable_index(LogIndex(9000));
         truncation.set_truncatable_index(LogIndex(10));
-        assert_eq!(truncation.due(last, None), Some(LogIndex(8000)), "never beyond the synced state");
-        truncation.cut(LogIndex(8000));
-        assert_eq!(truncation.due(last, None), None);
+        assert_eq!(truncation.due_index(last, None), Some(LogIndex(8000)), "never beyond the synced state");
+        truncation.on_truncated(LogIndex(8000));
+        assert_eq!(truncation.due_index(last, None), None);
     }
 
     #[test]
     fn a_log_with_too_many_entries_loses_half_of_them() {
         let mut truncation = truncation();
-        assert_eq!(truncation.excess(LogIndex(10_005), 1), None);
-        assert_eq!(truncation.excess(LogIndex(10_007), 1), Some(LogIndex(5006)));
-        assert_eq!(truncation.excess(LogIndex(10_007), 4), None);
-        assert_eq!(truncation.excess(LogIndex(40_009), 4), Some(LogIndex(20_007)));
-        truncation.cut(LogIndex(5006));
-        assert_eq!(truncation.excess(LogIndex(10_007), 1), None);
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_005), 1), None);
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 1), Some(LogIndex(5006)));
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 4), None);
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(40_009), 4), Some(LogIndex(20_007)));
+        truncation.on_truncated(LogIndex(5006));
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(10_007), 1), None);
     }
 
     #[test]
     fn so_does_one_with_too_many_bytes() {
         let mut truncation = truncation();
         let entry = |index| Entry { index, data: vec![7; 100].into(), ..Entry::default() };
-        (6..=645).for_each(|index| truncation.appended(&[entry(index)]));
-        assert_eq!(truncation.excess(LogIndex(645), 1), None, "just full");
-        (646..=1005).for_each(|index| truncation.appended(&[entry(index)]));
-        let half = truncation.excess(LogIndex(1005), 1).unwrap();
+        (6..=645).for_each(|index| truncation.on_appended(&[entry(index)]));
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(645), 1), None, "just full");
+        (646..=1005).for_each(|index| truncation.on_appended(&[entry(index)]));
+        let half = truncation.midpoint_if_oversized(LogIndex(1005), 1).unwrap();
         assert!((500..520).contains(&half.0), "{half}");
-        truncation.cut(half);
-        assert_eq!(truncation.excess(LogIndex(1005), 1), None);
+        truncation.on_truncated(half);
+        assert_eq!(truncation.midpoint_if_oversized(LogIndex(1005), 1), None);
     }
 }

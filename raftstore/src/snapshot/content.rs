@@ -11,7 +11,7 @@ use crate::{
     engine::{PART_FAMILIES, Part},
     log::Position,
     region::{
-        membership::{conf_state, same},
+        membership::{conf_state, is_same_conf_state},
         merge::MergeState,
     },
 };
@@ -85,7 +85,7 @@ impl SnapshotMeta {
         let clean = ids.len() == region.peers.len() && stores.len() == region.peers.len();
         if !clean
             || expected_state.voters.is_empty()
-            || !same(&expected_state, metadata.get_conf_state())
+            || !is_same_conf_state(&expected_state, metadata.get_conf_state())
             || region.range.is_empty()
         {
             return Err("its region and its membership do not fit".into());

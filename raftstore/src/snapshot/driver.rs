@@ -74,12 +74,12 @@ impl SnapshotDriver {
     pub fn start(&self, task: SnapshotTask) -> Option<SnapshotInstaller> {
         match task {
             SnapshotTask::Make(id) => {
-                let generated = self.make(id);
+                let generated = self.build(id);
                 self.handle.complete(Event::SnapshotMade(id, generated));
             }
             SnapshotTask::Send(task) => {
                 let SendTask { id, to, peer, message } = *task;
-                let generated = self.intact(id);
+                let generated = self.intact_snapshot(id);
                 let (handle, bytes) =
                     (self.handle.clone(), generated.as_ref().map_or(0, |generated| generated.content.bytes()));
                 handle.counters().sent.begin();
@@ -97,7 +97,7 @@ impl SnapshotDriver {
             SnapshotTask::Discard(id) => drop(self.generated.lock().remove(&id)),
             SnapshotTask::Refuse(folder) => remove(&*self.engine, &folder),
             SnapshotTask::Take(task) => {
-                let unmarked = self.handle.config().has(Planted::UnmarkedSnapshot);
+                let unmarked = self.handle.config().has_planted_bug(Planted::UnmarkedSnapshot);
                 return Some(SnapshotInstaller::new(self.engine.clone(), self.log.clone(), *task, unmarked));
             }
         }
@@ -110,7 +110,7 @@ impl SnapshotDriver {
     }
 
     /// Returns a built snapshot, unless it was removed or its files were damaged since. The region then builds another.
-    fn intact(&self, id: SnapshotId) -> Option<Arc<GeneratedSnapshot>> {
+    fn intact_snapshot(&self, id: SnapshotId) -> Option<Arc<GeneratedSnapshot>> {
         let generated = self.generated.lock().get(&id).cloned()?;
         let Err(error) = check_parts(self.engine.files(), &generated.folder, &generated.content.parts) else {
             return Some(generated);
@@ -120,7 +120,7 @@ impl SnapshotDriver {
         None
     }
 
-    fn make(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
+    fn build(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
         let exported = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
         let exported =
             exported.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
@@ -133,7 +133,7 @@ impl SnapshotDriver {
 
     fn export(&self, region: RegionId, folder: &str) -> Result<GeneratedSnapshot, String> {
         let snapshot = self.engine.snapshot();
-        let (region, position, merges) = install::state_of(&*snapshot, region)?;
+        let (region, position, merges) = install::read_region_state(&*snapshot, region)?;
         let parts = Vec::new();
         // Create `GeneratedSnapshot` before exporting, so that its `Drop` deletes the folder if the export fails.
         let content = SnapshotMeta { position, region, merges, parts };

@@ -25,7 +25,7 @@ pub struct SnapshotReceiver {
     part: usize,
     offset: u64,
     hasher: crc32fast::Hasher,
-    kept: bool,
+    completed: bool,
 }
 
 impl SnapshotReceiver {
@@ -40,7 +40,7 @@ impl SnapshotReceiver {
         engine.files().create(&folder).map_err(|e| e.to_string())?;
         let hasher = crc32fast::Hasher::new();
         shared.metrics.received.begin();
-        Ok(SnapshotReceiver { shared, engine, message, content, folder, part: 0, offset: 0, hasher, kept: false })
+        Ok(SnapshotReceiver { shared, engine, message, content, folder, part: 0, offset: 0, hasher, completed: false })
     }
 
     /// Checks the next block and writes it to disk. An error ends the transfer.
@@ -74,7 +74,7 @@ impl SnapshotReceiver {
         self.engine.files().sync(&self.folder).map_err(|e| e.to_string())?;
         let arrived = ArrivedSnapshot { message: self.message.clone(), folder: self.folder.clone() };
         self.shared.inbox.push(Event::SnapshotArrived(Box::new(arrived))).map_err(|_| "the store stops")?;
-        self.kept = true;
+        self.completed = true;
         Ok(())
     }
 }
@@ -82,8 +82,8 @@ impl SnapshotReceiver {
 impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
         self.shared.receiving.fetch_sub(1, std::sync::atomic::Ordering::AcqRel);
-        self.shared.metrics.received.end(self.kept.then_some(self.content.bytes()));
-        if !self.kept
+        self.shared.metrics.received.end(self.completed.then_some(self.content.bytes()));
+        if !self.completed
             && let Err(error) = self.engine.files().remove(&self.folder)
         {
             tracing::warn!(folder = self.folder, %error, "a broken transfer leaves files until the next start");

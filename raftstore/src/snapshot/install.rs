@@ -135,7 +135,7 @@ fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum InstallStep {
     Mark,
     Cut,
     Replace(usize),
@@ -148,14 +148,14 @@ pub struct SnapshotInstaller {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
     task: InstallTask,
-    next: Step,
+    next: InstallStep,
 }
 
 impl SnapshotInstaller {
     /// Creates an installer for a received snapshot. `unmarked` injects a bug for tests: it skips writing the marker
     /// that lets the installation resume after a crash.
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: InstallTask, unmarked: bool) -> Self {
-        SnapshotInstaller { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
+        SnapshotInstaller { engine, log, task, next: if unmarked { InstallStep::Cut } else { InstallStep::Mark } }
     }
 
     /// The region whose state is being replaced.
@@ -168,29 +168,29 @@ impl SnapshotInstaller {
     pub fn step(&mut self) -> Result<bool, InstallError> {
         let region = self.region();
         self.next = match self.next {
-            Step::Mark => {
+            InstallStep::Mark => {
                 let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(region), encode_marker(&self.task));
                 self.write(vec![marker])?;
                 self.engine.sync()?;
-                Step::Cut
+                InstallStep::Cut
             }
-            Step::Cut => {
-                self.cut_log()?;
-                Step::Replace(0)
+            InstallStep::Cut => {
+                self.reset_log()?;
+                InstallStep::Replace(0)
             }
-            Step::Replace(at) => {
+            InstallStep::Replace(at) => {
                 let cf = PART_FAMILIES[at];
                 let clear = |r: &KeyRange| WriteOp::DeleteRange(cf, r.start.clone(), r.end.clone());
                 self.write(self.task.cleared.iter().map(clear).collect())?;
                 self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
-                self.engine.observer().restored(&self.task.content.region.range);
-                if at + 1 < PART_FAMILIES.len() { Step::Replace(at + 1) } else { Step::Settle }
+                self.engine.observer().after_snapshot_ingest(&self.task.content.region.range);
+                if at + 1 < PART_FAMILIES.len() { InstallStep::Replace(at + 1) } else { InstallStep::Settle }
             }
-            Step::Settle => {
-                self.settle()?;
-                Step::Purge
+            InstallStep::Settle => {
+                self.write_region_state()?;
+                InstallStep::Purge
             }
-            Step::Purge => {
+            InstallStep::Purge => {
                 self.engine.files().remove(&self.task.folder)?;
                 return Ok(true);
             }
@@ -202,7 +202,7 @@ impl SnapshotInstaller {
         self.engine.write(WriteBatch { ops })
     }
 
-    fn cut_log(&self) -> Result<(), LogError> {
+    fn reset_log(&self) -> Result<(), LogError> {
         let position = self.task.content.position;
         let hard_state = HardState { commit: position.index.0, ..self.task.hard_state.clone() };
         let change = RegionLog {
@@ -214,7 +214,7 @@ impl SnapshotInstaller {
         self.log.write(LogBatch { regions: vec![(self.region(), change)] }, true)
     }
 
-    fn settle(&self) -> Result<(), EngineError> {
+    fn write_region_state(&self) -> Result<(), EngineError> {
         let SnapshotMeta { position, region, merges, .. } = &self.task.content;
         let apply = ApplyState { applied: *position, commit: position.index };
         let merges = match merges.is_empty() {
@@ -249,8 +249,10 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
         check_parts(engine.files(), &task.folder, &task.content.parts).map_err(|error| {
             EngineError::Corrupt(format!("the snapshot of region {} is lost: {error}", region.id.0))
         })?;
-        let mut taking =
-            SnapshotInstaller { next: Step::Cut, ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false) };
+        let mut taking = SnapshotInstaller {
+            next: InstallStep::Cut,
+            ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false)
+        };
         while !taking.step()? {}
         on = cursor.next()?;
     }
@@ -262,7 +264,7 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
 }
 
 /// Reads a region's metadata, applied position and merge state from an engine snapshot.
-pub(super) fn state_of(
+pub(super) fn read_region_state(
     snapshot: &dyn crate::engine::Snapshot,
     region: RegionId,
 ) -> Result<(Region, Position, MergeState), String> {

@@ -24,7 +24,7 @@ pub struct OutgoingSnapshot {
     generated: Arc<GeneratedSnapshot>,
     part: usize,
     offset: u64,
-    sent: u64,
+    sent_bytes: u64,
     on_outcome: Option<Box<dyn FnOnce(Outcome) + Send>>,
 }
 
@@ -41,7 +41,7 @@ impl OutgoingSnapshot {
             generated: snapshot,
             part: 0,
             offset: 0,
-            sent: 0,
+            sent_bytes: 0,
             on_outcome: Some(Box::new(on_outcome)),
         }
     }
@@ -65,7 +65,7 @@ impl OutgoingSnapshot {
         }
         let block = wire::SnapshotBlock { part: self.part as u32, offset: self.offset, data };
         self.offset += block.data.len() as u64;
-        self.sent += block.data.len() as u64;
+        self.sent_bytes += block.data.len() as u64;
         if self.offset >= part.bytes {
             (self.part, self.offset) = (self.part + 1, 0);
         }
@@ -74,12 +74,12 @@ impl OutgoingSnapshot {
 
     /// Returns the earliest time for sending the next block under the rate limit, counted from the transfer's start.
     pub fn pace(&self) -> Duration {
-        time_for(self.sent)
+        transfer_time(self.sent_bytes)
     }
 
     /// Returns how long the whole transfer takes at the rate limit.
     pub fn pace_of_all(&self) -> Duration {
-        time_for(self.generated.content.bytes())
+        transfer_time(self.generated.content.bytes())
     }
 
     /// Transfers the whole snapshot to a store in the same process, without the rate limit.
@@ -107,7 +107,7 @@ impl OutgoingSnapshot {
     }
 }
 
-fn time_for(bytes: u64) -> Duration {
+fn transfer_time(bytes: u64) -> Duration {
     Duration::from_micros(bytes.saturating_mul(1_000_000) / BYTES_PER_SECOND)
 }
 

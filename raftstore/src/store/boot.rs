@@ -6,16 +6,16 @@ use bytes::Bytes;
 use proto::{Cf, LogIndex, Region, RegionId, StoreId};
 use tracing::info;
 
-use super::lifecycle::first_records;
+use super::lifecycle::initial_log_write;
 use crate::{
-    apply::destruction,
+    apply::destroy_replica_ops,
     config::StoreConfig,
     engine::{Engine, EngineError, Snapshot, WriteBatch, WriteOp},
     keys::{self, ApplyState, BadRecord, INITIAL, Tombstone},
     log::{LogBatch, LogEngine, LogError, LogState, RegionLog},
     region::{
         Replica,
-        log_storage::{LogStorage, cache_share},
+        log_storage::{LogStorage, cache_bytes_per_replica},
         membership,
     },
 };
@@ -70,7 +70,7 @@ pub fn bootstrap(
                 return Err(BootError::Damaged { region: region.id, why: "it has a log but no state".into() });
             }
             Some(_) => {}
-            None => first.regions.push((region.id, first_records(None))),
+            None => first.regions.push((region.id, initial_log_write(None))),
         }
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
         state.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region.id), keys::encode_region(region)));
@@ -88,7 +88,7 @@ pub fn bootstrap(
 }
 
 /// Loads all replicas of the store, and the tombstones of destroyed ones.
-pub(super) fn replicas(
+pub(super) fn load_replicas(
     config: &Arc<StoreConfig>,
     engine: &dyn Engine,
     log: &Arc<dyn LogEngine>,
@@ -106,15 +106,16 @@ pub(super) fn replicas(
     })?;
     let (regions, left): (Vec<_>, Vec<_>) = regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
     destroy_removed(engine, &left, &mut tombstones)?;
-    check_borders(&regions)?;
-    mend_logs(&**log, &*snapshot, &regions, &tombstones)?;
-    let cache_bytes = cache_share(regions.len());
-    let replicas = regions.into_iter().map(|region| replica(config, &*snapshot, log, Arc::new(region), cache_bytes));
+    check_no_overlap(&regions)?;
+    repair_logs(&**log, &*snapshot, &regions, &tombstones)?;
+    let cache_bytes = cache_bytes_per_replica(regions.len());
+    let replicas =
+        regions.into_iter().map(|region| load_replica(config, &*snapshot, log, Arc::new(region), cache_bytes));
     Ok((replicas.collect::<Result<_, _>>()?, tombstones))
 }
 
 /// Checks that no two regions overlap. Otherwise destroying one replica would delete the other's data.
-fn check_borders(regions: &[Region]) -> Result<(), BootError> {
+fn check_no_overlap(regions: &[Region]) -> Result<(), BootError> {
     let mut sorted: Vec<_> = regions.iter().collect();
     sorted.sort_by(|a, b| a.range.start.cmp(&b.range.start));
     match sorted.windows(2).find(|w| w[0].range.end.is_empty() || w[0].range.end > w[1].range.start) {
@@ -151,7 +152,7 @@ fn destroy_removed(
         let highest = region.peers.iter().map(|p| p.id).max().unwrap_or_default();
         let tombstone = Tombstone { peer: highest, epoch: region.epoch, merged: None };
         info!(region = region.id.0, "a replica that was removed is destroyed");
-        batch.ops.extend(destruction(region, tombstone));
+        batch.ops.extend(destroy_replica_ops(region, tombstone));
         tombstones.insert(region.id, tombstone);
     }
     if batch.ops.is_empty() {
@@ -163,7 +164,7 @@ fn destroy_removed(
 
 /// Repairs logs after a crash between a state write and its log write: creates the log of a newly split region, and
 /// deletes the log of a destroyed replica.
-fn mend_logs(
+fn repair_logs(
     log: &dyn LogEngine,
     snapshot: &dyn Snapshot,
     regions: &[Region],
@@ -174,7 +175,7 @@ fn mend_logs(
     for region in regions {
         if log.load(region.id)?.is_none() && apply_state(snapshot, region.id)?.is_some_and(|a| a.applied == INITIAL) {
             info!(region = region.id.0, "a region that was split off gets its log");
-            batch.regions.push((region.id, first_records(votes.get(&region.id))));
+            batch.regions.push((region.id, initial_log_write(votes.get(&region.id))));
         }
     }
     for region in tombstones.keys().filter(|buried| !regions.iter().any(|r| r.id == **buried)) {
@@ -190,7 +191,7 @@ pub(super) fn apply_state(snapshot: &dyn Snapshot, region: RegionId) -> Result<O
     value.map(|v| keys::decode_apply(&v)).transpose().map_err(|e| EngineError::Corrupt(e.to_string()))
 }
 
-fn replica(
+fn load_replica(
     config: &Arc<StoreConfig>,
     snapshot: &dyn Snapshot,
     log: &Arc<dyn LogEngine>,
@@ -255,7 +256,7 @@ mod tests {
         found();
         assert!(is_there());
         engine
-            .write(WriteBatch { ops: destruction(&region, Tombstone { peer: peer.id, epoch, merged: None }) })
+            .write(WriteBatch { ops: destroy_replica_ops(&region, Tombstone { peer: peer.id, epoch, merged: None }) })
             .unwrap();
         found();
         assert!(!is_there());

@@ -35,12 +35,12 @@ struct StoreQueue {
 pub(super) struct DeferredAppends {
     /// The followers' stores, ordered by how recently a commit needed their acknowledgement, the most recent first.
     order: Vec<StoreId>,
-    lanes: BTreeMap<StoreId, StoreQueue>,
+    queues: BTreeMap<StoreId, StoreQueue>,
 }
 
 impl DeferredAppends {
     /// Ranks `store` first, because a quorum needed its acknowledgement.
-    pub(super) fn was_needed(&mut self, store: StoreId) {
+    pub(super) fn rank_first(&mut self, store: StoreId) {
         if self.order.first() != Some(&store) {
             self.order.retain(|queued_store| *queued_store != store);
             self.order.insert(0, store);
@@ -56,7 +56,7 @@ impl DeferredAppends {
     /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's
     /// whole queue becomes due at once.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
-        let lane = self.lanes.entry(store).or_default();
+        let lane = self.queues.entry(store).or_default();
         lane.bytes += message.message.len();
         lane.messages.push(message);
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
@@ -69,7 +69,7 @@ impl DeferredAppends {
         let take = |lane: &mut StoreQueue| {
             std::mem::replace(lane, StoreQueue { pause_ends: Some(now + pause), ..StoreQueue::default() })
         };
-        self.lanes
+        self.queues
             .iter_mut()
             .filter(|(_, lane)| is_due(lane))
             .map(|(store, lane)| (*store, take(lane).messages))
@@ -78,6 +78,6 @@ impl DeferredAppends {
 
     /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.lanes.values().filter(|lane| !lane.messages.is_empty()).filter_map(|lane| lane.pause_ends).min()
+        self.queues.values().filter(|lane| !lane.messages.is_empty()).filter_map(|lane| lane.pause_ends).min()
     }
 }

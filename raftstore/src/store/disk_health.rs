@@ -50,10 +50,10 @@ fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
 
 impl StoreCore {
     /// Updates the disk space level from a new measurement of the free bytes.
-    pub(super) fn disk_free(&mut self, free: u64) {
+    pub(super) fn update_disk_space(&mut self, free: u64) {
         let (store, reserve) = (self.config.store.0, self.config.disk_reserve);
-        let room = space_level(self.room, free, reserve);
-        if std::mem::replace(&mut self.room, room) == room {
+        let room = space_level(self.disk_space, free, reserve);
+        if std::mem::replace(&mut self.disk_space, room) == room {
             return;
         }
         let (free_mib, reserve_mib) = (free >> 20, reserve >> 20);
@@ -72,31 +72,31 @@ impl StoreCore {
     /// Returns the error with which a proposal is refused for lack of disk space, if any. It is `DiskFull` if at least
     /// half of the region's voters are short of space. It is `ServerBusy` if only this leader is full, because the
     /// leadership is about to move to another store.
-    pub(super) fn lacks_room(&self, region: RegionId) -> Option<RegionError> {
-        if self.room == DiskRoom::Enough && self.beats.all_have_room() {
+    pub(super) fn disk_full_error(&self, region: RegionId) -> Option<RegionError> {
+        if self.disk_space == DiskRoom::Enough && self.liveness.all_have_disk_space() {
             return None;
         }
         let least = if region == PD_REGION { DiskRoom::Reserve } else { DiskRoom::Enough };
         let peers = &self.replicas.get(&region)?.region().peers;
-        let voters = membership::voters_to_be(peers).filter_map(|id| peers.iter().find(|peer| peer.id == id));
+        let voters = membership::incoming_voters(peers).filter_map(|id| peers.iter().find(|peer| peer.id == id));
         let stores: Vec<_> = voters.map(|peer| peer.store).collect();
         let full: Vec<_> =
-            stores.iter().filter(|store| self.room_of(**store) > least).map(StoreId::to_string).collect();
+            stores.iter().filter(|store| self.disk_space_of(**store) > least).map(StoreId::to_string).collect();
         if full.len() * 2 >= stores.len() {
             let message = format!("{region}: no room on the disk of {}; free some and writes go on", full.join(", "));
             return Some(RegionError::disk_full(message));
         }
-        (self.room == DiskRoom::None).then(|| RegionError::server_busy("the leader's disk", BACKOFF_MS))
+        (self.disk_space == DiskRoom::None).then(|| RegionError::server_busy("the leader's disk", BACKOFF_MS))
     }
 
-    fn room_of(&self, store: StoreId) -> DiskRoom {
-        if store == self.config.store { self.room } else { self.beats.disk_space_of(store) }
+    fn disk_space_of(&self, store: StoreId) -> DiskRoom {
+        if store == self.config.store { self.disk_space } else { self.liveness.disk_space_of(store) }
     }
 
     /// Returns whether this store is fit to lead regions: it reaches PD, and its disk has space and no damage, and does
     /// not hang. A hang is a Raft log sync that has been pending for an election timeout.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
-        let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
+        let waits = self.writes.oldest_sync_start().map_or(Duration::ZERO, |since| now.since(since));
         self.leadership_refusal(self.config.store).is_none() && waits < self.config.election_timeout()
     }
 
@@ -106,42 +106,44 @@ impl StoreCore {
             return Some(format!("the disk of {store} {defect}: it takes no leadership"));
         }
         let lacks_pd =
-            if store == self.config.store { self.beats.lacks_pd } else { self.beats.reports_lacking_pd(store) };
+            if store == self.config.store { self.liveness.lacks_pd } else { self.liveness.reports_lacking_pd(store) };
         lacks_pd.then(|| format!("{store} cannot reach PD: it takes no leadership"))
     }
 
     /// Returns what keeps a store's disk from serving a leader, if anything.
     pub(super) fn disk_defect(&self, store: StoreId) -> Option<&'static str> {
-        if self.beats.is_damaged(store) {
+        if self.liveness.is_damaged(store) {
             return Some("has a damaged file");
         }
-        (self.room_of(store) != DiskRoom::Enough).then_some("is below its reserve")
+        (self.disk_space_of(store) != DiskRoom::Enough).then_some("is below its reserve")
     }
 
     /// Transfers the leadership of a region whose data this store cannot read. If all other voters are damaged too,
     /// the leadership goes to them in the order of their store ids, until it reaches one whose copy is good.
-    pub(super) fn hand_over_unreadable(&mut self, now: Instant, region: RegionId) {
-        let Some(replica) = self.replicas.get(&region).filter(|replica| replica.leads()) else { return };
+    pub(super) fn evict_unreadable_leader(&mut self, now: Instant, region: RegionId) {
+        let Some(replica) = self.replicas.get(&region).filter(|replica| replica.is_leader()) else { return };
         let own_store = self.config.store;
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
-        let mut heirs = Vec::from_iter(voters.filter(|store| *store != own_store && self.beats.is_store_alive(*store)));
+        let mut heirs =
+            Vec::from_iter(voters.filter(|store| *store != own_store && self.liveness.is_store_alive(*store)));
         heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
-        if let Some(replica) = self.replica(region) {
-            heirs.into_iter().find(|heir| replica.give_up(now, |store| store == *heir));
+        if let Some(replica) = self.touch_replica(region) {
+            heirs.into_iter().find(|heir| replica.resign_leadership(now, |store| store == *heir));
         }
     }
 
     /// Transfers this store's leaders to healthy stores if it is not fit to lead. Call it every tick.
-    pub(super) fn hand_over(&mut self, now: Instant) {
+    pub(super) fn evict_leaders_if_unfit(&mut self, now: Instant) {
         if self.may_lead(now) {
             return;
         }
         let fit_stores =
-            Vec::from_iter(self.beats.live_stores().filter(|store| self.leadership_refusal(*store).is_none()));
+            Vec::from_iter(self.liveness.live_stores().filter(|store| self.leadership_refusal(*store).is_none()));
         let able = |store| fit_stores.contains(&store);
-        let led_replicas = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
+        let led_replicas = self.replicas.iter_mut().filter(|(_, replica)| replica.is_leader());
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
-        let transferred = led_replicas.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
+        let transferred =
+            led_replicas.filter_map(|(region, replica)| replica.resign_leadership(now, able).then_some(*region));
         self.dirty.extend(transferred.take(HANDED_OVER_A_TICK));
     }
 }

@@ -35,10 +35,10 @@ use crate::{
     log::{LogState, RegionLog},
     region::{
         Replica,
-        log_storage::{LogStorage, cache_share},
+        log_storage::{LogStorage, cache_bytes_per_replica},
         membership, message,
         outbox::{Outbox, Removal},
-        snapshot::EndingReplica,
+        snapshot::ReplicaToDestroy,
     },
 };
 
@@ -52,17 +52,17 @@ pub(super) struct AbsentReplicas {
     /// The tombstones of destroyed replicas. Each takes a few dozen bytes and is kept forever.
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
     /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
-    pub(super) dying: BTreeMap<RegionId, Arc<Region>>,
+    pub(super) destroying: BTreeMap<RegionId, Arc<Region>>,
     /// The regions that were merged into a neighbour since the last state engine sync began. Their Raft logs must be
     /// kept until the merge is durable.
-    pub(super) absorbed: Vec<RegionId>,
+    pub(super) merged_unsynced: Vec<RegionId>,
     /// The merged-away regions whose Raft logs can be deleted once the running state engine sync has made their merge
     /// durable.
-    pub(super) syncing: Vec<RegionId>,
+    pub(super) merged_syncing: Vec<RegionId>,
     /// The terms and votes that uninitialised replicas had before the restart. A region's next replica inherits them.
     votes: BTreeMap<RegionId, HardState>,
     /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
-    waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
+    pending_votes: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
 impl AbsentReplicas {
@@ -72,7 +72,7 @@ impl AbsentReplicas {
 
     /// Advances the expiry timers of the buffered vote requests by one tick, and drops the expired requests.
     pub(super) fn tick(&mut self) {
-        self.waiting.retain(|_, (ticks, _)| {
+        self.pending_votes.retain(|_, (ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
@@ -80,39 +80,39 @@ impl AbsentReplicas {
 
     /// Buffers a vote request for a region that does not exist here yet, replacing the sender's earlier one. It expires
     /// after `ticks`, by which time the candidate asks again.
-    fn wait(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
-        if self.waiting.len() < WAITING_AT_MOST || self.waiting.contains_key(&(region, from)) {
-            self.waiting.insert((region, from), (ticks, envelope));
+    fn buffer_vote(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
+        if self.pending_votes.len() < WAITING_AT_MOST || self.pending_votes.contains_key(&(region, from)) {
+            self.pending_votes.insert((region, from), (ticks, envelope));
         }
     }
 
-    fn take_waiting(&mut self, region: RegionId) -> Vec<wire::RaftMessage> {
-        let of_region = self.waiting.extract_if((region, 0)..=(region, u64::MAX), |_, _| true);
+    fn take_pending_votes(&mut self, region: RegionId) -> Vec<wire::RaftMessage> {
+        let of_region = self.pending_votes.extract_if((region, 0)..=(region, u64::MAX), |_, _| true);
         of_region.map(|(_, (_, envelope))| envelope).collect()
     }
 }
 
 impl StoreCore {
     /// Dispatches an incoming message. Its region may have no replica on this store.
-    pub(super) fn received(&mut self, now: Instant, mut envelope: wire::RaftMessage, out: &mut Outbox) {
+    pub(super) fn on_raft_message(&mut self, now: Instant, mut envelope: wire::RaftMessage, out: &mut Outbox) {
         if let Some(beat) = envelope.beat {
-            return self.heard_beat(now, beat);
+            return self.on_store_heartbeat(now, beat);
         }
         if let Some(resolved) = envelope.resolved {
-            return self.heard_resolved(&resolved, out);
+            return self.on_resolved_ts(&resolved, out);
         }
         if envelope.merge_ask.is_some() || envelope.merge_verdict.is_some() {
-            return self.about_a_merge(&envelope, out);
+            return self.on_merge_message(&envelope, out);
         }
-        if self.room == DiskRoom::None && message::carries_entries(&envelope) {
+        if self.disk_space == DiskRoom::None && message::carries_entries(&envelope) {
             return;
         }
         let region = RegionId(envelope.region_id);
         // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
-        envelope.sleeps &= envelope.from.is_some_and(|from| self.beats.is_store_alive(StoreId(from.store_id)));
+        envelope.sleeps &= envelope.from.is_some_and(|from| self.liveness.is_store_alive(StoreId(from.store_id)));
         let to = envelope.to.and_then(|p| Peer::try_from(p).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
-            return self.received_by_nobody(now, region, to, envelope, out);
+            return self.on_message_without_replica(now, region, to, envelope, out);
         };
         self.dirty.insert(region);
         let (epoch, own_id) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
@@ -125,7 +125,7 @@ impl StoreCore {
         };
         if newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";
-            return out.removed.push(Removal { region, epoch, reason, merged: None });
+            return out.pending_removals.push(Removal { region, epoch, reason, merged_into: None });
         }
         if let Some(removed_from) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
@@ -133,14 +133,14 @@ impl StoreCore {
             if let (Ok(removed_from), true) =
                 (Region::try_from(removed_from.clone()), to.is_some_and(|to| to.id == own_id))
             {
-                replica.told_of_removal(removed_from, out);
+                replica.on_removal_notice(removed_from, out);
             }
-        } else if !replica.answer_stranger(&envelope, out) {
+        } else if !replica.notify_stale_peer(&envelope, out) {
             replica.receive(now, &envelope, out);
         }
     }
 
-    fn received_by_nobody(
+    fn on_message_without_replica(
         &mut self,
         now: Instant,
         region: RegionId,
@@ -156,8 +156,8 @@ impl StoreCore {
         let late = |buried: &Tombstone| {
             buried.merged.is_some() || to.id == buried.peer || epoch.conf_ver < buried.epoch.conf_ver
         };
-        self.answer_orphan(region, from, &envelope, out);
-        if self.absent.dying.contains_key(&region) || self.absent.tombstones.get(&region).is_some_and(late) {
+        self.notify_merged_peer(region, from, &envelope, out);
+        if self.absent.destroying.contains_key(&region) || self.absent.tombstones.get(&region).is_some_and(late) {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
         let Ok(message) = message::decode(&envelope) else { return };
@@ -166,15 +166,15 @@ impl StoreCore {
         if !asks_for_vote && !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
-        let has_room = envelope.range.clone().is_some_and(|range| self.covered_by(&range.into(), &[]).is_none());
+        let has_room = envelope.range.clone().is_some_and(|range| self.find_overlapping(&range.into(), &[]).is_none());
         if !has_room || (asks_for_vote && !self.config.votes_without_data) {
             if asks_for_vote {
-                self.absent.wait(region, message.from, self.config.election_ticks, envelope);
+                self.absent.buffer_vote(region, message.from, self.config.election_ticks, envelope);
             }
             return debug!(region = region.0, "a new replica has to wait for room");
         }
         info!(store = self.config.store.0, region = region.0, peer = to.id.0, "a replica without data begins");
-        self.begin_uninitialised(region, to, from);
+        self.create_uninitialised(region, to, from);
         if let Some(replica) = self.replicas.get_mut(&region) {
             replica.receive(now, &envelope, out);
         }
@@ -182,18 +182,18 @@ impl StoreCore {
 
     /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `but`. Replicas
     /// that are still being deleted count too, and so do the ranges of snapshots that are being installed.
-    pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
+    pub(super) fn find_overlapping(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
         let regions = self.replicas.values().map(|replica| &**replica.region());
-        let arriving = self.replicas.values().filter_map(Replica::arriving);
+        let arriving = self.replicas.values().filter_map(Replica::installing_region);
         let alive = regions.chain(arriving).filter(|region| !but.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
-        alive.chain(self.absent.dying.values().map(|region| &**region)).find(overlaps).map(|region| region.id)
+        alive.chain(self.absent.destroying.values().map(|region| &**region)).find(overlaps).map(|region| region.id)
     }
 
-    fn begin_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
+    fn create_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
         let state =
             LogState { hard_state: self.absent.votes.remove(&region).unwrap_or_default(), ..LogState::default() };
-        let cache_bytes = cache_share(self.replicas.len());
+        let cache_bytes = cache_bytes_per_replica(self.replicas.len());
         let nobody = ConfState::default();
         let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), nobody, cache_bytes);
         let replica = Replica::uninitialised(self.config.clone(), region, to, from, storage);
@@ -202,50 +202,50 @@ impl StoreCore {
     }
 
     /// Creates and removes replicas according to the splits and merges that an apply task has made.
-    pub(super) fn follow_changes(
+    pub(super) fn handle_region_changes(
         &mut self,
         now: Instant,
         parent: RegionId,
         outcomes: &[EntryOutcome],
         out: &mut Outbox,
     ) {
-        let campaigns = self.replicas.get(&parent).is_some_and(|parent| parent.leads());
+        let campaigns = self.replicas.get(&parent).is_some_and(|parent| parent.is_leader());
         for outcome in outcomes {
             match &outcome.change {
                 Some(Ok(RegionChange::Split { regions, born })) => {
                     for region in regions.iter().filter(|r| born.contains(&r.id)) {
-                        self.give_birth(now, region.clone(), campaigns, out);
+                        self.create_split_replica(now, region.clone(), campaigns, out);
                     }
                 }
                 Some(Ok(RegionChange::Merge { region, step: MergeStep::Absorbed { source } })) => {
-                    self.absorb(region, *source, out);
+                    self.remove_merge_source(region, *source, out);
                 }
                 _ => {}
             }
         }
     }
 
-    fn give_birth(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
+    fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
         let id = region.id;
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
         // An uninitialised replica may have come first, if the region's range has moved since this split.
         let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));
         let vote = vote.filter(|vote| vote.term > INITIAL.term.0);
-        self.writes.forget(id);
-        out.begin_log(id, first_records(vote.as_ref()));
+        self.writes.drop_messages_of(id);
+        out.reset_log(id, initial_log_write(vote.as_ref()));
         let log = LogState { hard_state: first_hard_state(None), truncated: INITIAL, last: INITIAL };
         let conf_state = membership::conf_state(&region);
-        let cache_bytes = cache_share(self.replicas.len());
+        let cache_bytes = cache_bytes_per_replica(self.replicas.len());
         let storage = LogStorage::new(id, self.log.clone(), log, INITIAL.index, conf_state, cache_bytes);
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
         vote.iter().for_each(|vote| replica.inherit_vote(vote));
-        for envelope in self.absent.take_waiting(id) {
+        for envelope in self.absent.take_pending_votes(id) {
             replica.receive(now, &envelope, out);
         }
         // This campaign overrides leases, so it is safe only in a region that has had no election.
         if campaigns && vote.is_none() {
-            replica.stand_at_birth(now, out);
+            replica.campaign_after_split(now, out);
         }
         self.replicas.insert(id, replica);
         self.dirty.insert(id);
@@ -254,34 +254,34 @@ impl StoreCore {
     /// Stops the replicas that have been removed from this store (`out.removed`), and schedules the deletion of their
     /// data.
     pub(super) fn stop_removed_replicas(&mut self, out: &mut Outbox) {
-        for Removal { region, epoch, reason, merged } in std::mem::take(&mut out.removed) {
-            if self.replicas.get(&region).is_some_and(Replica::is_taking_snapshot) {
-                self.snapshots.defer(Removal { region, epoch, reason, merged });
+        for Removal { region, epoch, reason, merged_into: merged } in std::mem::take(&mut out.pending_removals) {
+            if self.replicas.get(&region).is_some_and(Replica::is_installing_snapshot) {
+                self.snapshots.defer(Removal { region, epoch, reason, merged_into: merged });
                 continue;
             }
             let Some(mut replica) = self.replicas.remove(&region) else { continue };
             let peer = replica.peer();
             info!(store = self.config.store.0, region = region.0, peer = peer.id.0, reason, "a replica is destroyed");
-            for EndingReplica { region, tombstone } in replica.abandon_ending() {
-                out.apply.push(ApplyTask { region, work: ApplyWork::Destroy(tombstone) });
+            for ReplicaToDestroy { region, tombstone } in replica.take_replicas_to_destroy() {
+                out.apply_tasks.push(ApplyTask { region, work: ApplyWork::Destroy(tombstone) });
             }
-            replica.end(out);
+            replica.fail_pending_requests(out);
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
             // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
             // after the apply tasks that are already queued.
-            self.writes.forget(region);
-            self.absent.dying.insert(region, replica.region().clone());
+            self.writes.drop_messages_of(region);
+            self.absent.destroying.insert(region, replica.region().clone());
             self.absent.tombstones.insert(region, tombstone);
             let work = ApplyWork::Destroy(tombstone);
-            out.apply.push(ApplyTask { region: replica.region().clone(), work });
-            out.gone.push((region, None));
+            out.apply_tasks.push(ApplyTask { region: replica.region().clone(), work });
+            out.removed_regions.push((region, None));
         }
     }
 
     /// Deletes a destroyed replica's log, now that its tombstone is durable.
-    pub(super) fn destroyed(&mut self, region: RegionId, out: &mut Outbox) {
-        self.absent.dying.remove(&region);
-        out.begin_log(region, RegionLog { removed: true, ..RegionLog::default() });
+    pub(super) fn on_destroyed(&mut self, region: RegionId, out: &mut Outbox) {
+        self.absent.destroying.remove(&region);
+        out.reset_log(region, RegionLog { removed: true, ..RegionLog::default() });
     }
 }
 
@@ -293,7 +293,7 @@ fn first_hard_state(vote: Option<&HardState>) -> HardState {
 
 /// Returns the log write that creates a new region's empty log, replacing any earlier log of that region. `vote` is the
 /// hard state of an earlier, uninitialised replica.
-pub(super) fn first_records(vote: Option<&HardState>) -> RegionLog {
+pub(super) fn initial_log_write(vote: Option<&HardState>) -> RegionLog {
     let hard_state = Some(first_hard_state(vote));
     RegionLog { hard_state, truncated: Some(INITIAL), removed: true, ..RegionLog::default() }
 }

@@ -22,21 +22,21 @@ use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 struct RemoteStore {
     boot_id: u64,
     last_heartbeat: Instant,
-    silent: bool,
-    room: DiskRoom,
+    unresponsive: bool,
+    disk_space: DiskRoom,
     lacks_pd: bool,
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
 pub(super) struct StoreLiveness {
-    neighbours: BTreeMap<StoreId, RemoteStore>,
+    remote_stores: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
-    full: Arc<BTreeSet<StoreId>>,
+    full_stores: Arc<BTreeSet<StoreId>>,
     /// The stores that have damaged files, this one included.
     damaged: BTreeSet<StoreId>,
     ticks: u32,
     /// When the last log sync completed.
-    synced: Instant,
+    last_sync_at: Instant,
     /// The stores that share a region with this one; recomputed once per election timeout.
     targets: BTreeSet<StoreId>,
     /// Whether this store cannot reach PD although its peers can.
@@ -46,54 +46,54 @@ pub(super) struct StoreLiveness {
 impl StoreLiveness {
     pub(super) fn new(now: Instant) -> Self {
         StoreLiveness {
-            neighbours: BTreeMap::new(),
-            full: Arc::default(),
+            remote_stores: BTreeMap::new(),
+            full_stores: Arc::default(),
             damaged: BTreeSet::new(),
             ticks: 0,
-            synced: now,
+            last_sync_at: now,
             targets: BTreeSet::new(),
             lacks_pd: false,
         }
     }
 
     /// Records a completed log sync.
-    pub(super) fn synced(&mut self, now: Instant) {
-        self.synced = now;
+    pub(super) fn on_log_synced(&mut self, now: Instant) {
+        self.last_sync_at = now;
     }
 
     /// Returns whether an idle log should be synced just to check that the disk still responds.
     pub(super) fn probe_is_due(&self, now: Instant, election: Duration) -> bool {
-        now.since(self.synced) >= election / 2
+        now.since(self.last_sync_at) >= election / 2
     }
 
     /// Returns whether store-level heartbeats are arriving from the store.
     pub(super) fn is_store_alive(&self, store: StoreId) -> bool {
-        self.neighbours.get(&store).is_some_and(|neighbour| !neighbour.silent)
+        self.remote_stores.get(&store).is_some_and(|neighbour| !neighbour.unresponsive)
     }
 
     /// Returns how much free disk space another store last reported; `Enough` if it has not reported yet.
     pub(super) fn disk_space_of(&self, store: StoreId) -> DiskRoom {
-        self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
+        self.remote_stores.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.disk_space)
     }
 
     /// Returns the stores from which store-level heartbeats are arriving.
     pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
-        self.neighbours.iter().filter(|(_, neighbour)| !neighbour.silent).map(|(store, _)| *store)
+        self.remote_stores.iter().filter(|(_, neighbour)| !neighbour.unresponsive).map(|(store, _)| *store)
     }
 
     /// Returns whether another store has last reported that it cannot reach PD.
     pub(super) fn reports_lacking_pd(&self, store: StoreId) -> bool {
-        self.neighbours.get(&store).is_some_and(|neighbour| neighbour.lacks_pd)
+        self.remote_stores.get(&store).is_some_and(|neighbour| neighbour.lacks_pd)
     }
 
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
-    pub(super) fn all_have_room(&self) -> bool {
-        self.full.is_empty()
+    pub(super) fn all_have_disk_space(&self) -> bool {
+        self.full_stores.is_empty()
     }
 
     /// Returns the other stores whose free disk space is below their reserve.
-    pub(super) fn full(&self) -> Arc<BTreeSet<StoreId>> {
-        Arc::clone(&self.full)
+    pub(super) fn full_stores(&self) -> Arc<BTreeSet<StoreId>> {
+        Arc::clone(&self.full_stores)
     }
 
     /// Returns whether a store is known to have damaged files.
@@ -113,12 +113,17 @@ impl StoreLiveness {
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn on_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
-        let neighbour =
-            RemoteStore { boot_id: beat.boot_id, last_heartbeat: now, silent: false, room, lacks_pd: beat.lacks_pd };
-        let before = self.neighbours.insert(store, neighbour);
+        let neighbour = RemoteStore {
+            boot_id: beat.boot_id,
+            last_heartbeat: now,
+            unresponsive: false,
+            disk_space: room,
+            lacks_pd: beat.lacks_pd,
+        };
+        let before = self.remote_stores.insert(store, neighbour);
         self.set_damaged(store, beat.damaged);
-        if (room != DiskRoom::Enough) != self.full.contains(&store) {
-            let full = Arc::make_mut(&mut self.full);
+        if (room != DiskRoom::Enough) != self.full_stores.contains(&store) {
+            let full = Arc::make_mut(&mut self.full_stores);
             if room == DiskRoom::Enough {
                 full.remove(&store)
             } else {
@@ -129,11 +134,11 @@ impl StoreLiveness {
     }
 
     /// Stores that have fallen silent since the last call.
-    fn fallen_silent(&mut self, now: Instant, election: Duration) -> Vec<StoreId> {
+    fn detect_unresponsive(&mut self, now: Instant, election: Duration) -> Vec<StoreId> {
         let mut fallen = Vec::new();
-        for (store, neighbour) in &mut self.neighbours {
-            if !neighbour.silent && now.since(neighbour.last_heartbeat) >= election {
-                neighbour.silent = true;
+        for (store, neighbour) in &mut self.remote_stores {
+            if !neighbour.unresponsive && now.since(neighbour.last_heartbeat) >= election {
+                neighbour.unresponsive = true;
                 fallen.push(*store);
             }
         }
@@ -145,27 +150,29 @@ impl StoreCore {
     /// Detects silent stores and sends this store's own heartbeats. Call it every tick.
     pub(super) fn tick_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
         let election = self.config.election_timeout();
-        for store in self.beats.fallen_silent(now, election) {
-            self.lost_store(now, store);
+        for store in self.liveness.detect_unresponsive(now, election) {
+            self.on_store_lost(now, store);
         }
-        self.beats.ticks += 1;
-        if !self.beats.ticks.is_multiple_of(self.config.heartbeat_ticks) || now.since(self.beats.synced) >= election {
+        self.liveness.ticks += 1;
+        if !self.liveness.ticks.is_multiple_of(self.config.heartbeat_ticks)
+            || now.since(self.liveness.last_sync_at) >= election
+        {
             return;
         }
-        if self.beats.ticks.is_multiple_of(self.config.election_ticks) || self.beats.targets.is_empty() {
+        if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.targets.is_empty() {
             let own_store = self.config.store;
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
-            self.beats.targets = peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
+            self.liveness.targets = peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
         }
         let beat = wire::StoreBeat {
             store_id: self.config.store.0,
             boot_id: self.config.boot_id,
-            room: self.room as i32,
-            lacks_pd: self.beats.lacks_pd,
-            damaged: self.beats.is_damaged(self.config.store),
+            room: self.disk_space as i32,
+            lacks_pd: self.liveness.lacks_pd,
+            damaged: self.liveness.is_damaged(self.config.store),
         };
         let message = wire::RaftMessage { beat: Some(beat), ..wire::RaftMessage::default() };
-        out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
+        out.messages.extend(self.liveness.targets.iter().map(|store| (*store, message.clone())));
     }
 
     /// Records whether this store cannot reach PD although its peers can.
@@ -175,22 +182,22 @@ impl StoreCore {
             true => tracing::warn!(store, "PD answers other stores but not this one: they lead in its place"),
             false => tracing::info!(store, "the store may lead again"),
         }
-        self.beats.lacks_pd = lacks_pd && !self.config.has(Planted::LeadWithoutPd);
+        self.liveness.lacks_pd = lacks_pd && !self.config.has_planted_bug(Planted::LeadWithoutPd);
     }
 
     /// Handles another store's heartbeat, and wakes the affected hibernating regions if that store has restarted.
-    pub(super) fn heard_beat(&mut self, now: Instant, beat: wire::StoreBeat) {
-        if self.beats.on_heartbeat(now, beat) {
-            self.lost_store(now, StoreId(beat.store_id));
+    pub(super) fn on_store_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) {
+        if self.liveness.on_heartbeat(now, beat) {
+            self.on_store_lost(now, StoreId(beat.store_id));
         }
     }
 
-    fn lost_store(&mut self, now: Instant, store: StoreId) {
-        if self.config.has(Planted::SleepThroughRestart) {
+    fn on_store_lost(&mut self, now: Instant, store: StoreId) {
+        if self.config.has_planted_bug(Planted::SleepThroughRestart) {
             return;
         }
         for (region, replica) in &mut self.replicas {
-            if replica.lost_store(now, store, |store| self.beats.is_store_alive(store)) {
+            if replica.on_store_lost(now, store, |store| self.liveness.is_store_alive(store)) {
                 self.dirty.insert(*region);
             }
         }
@@ -211,9 +218,9 @@ mod tests {
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.on_heartbeat(at(0), beat(7)), "it was not known");
         assert!(!beats.on_heartbeat(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));
-        assert!(beats.fallen_silent(at(1800), election).is_empty());
-        assert_eq!(beats.fallen_silent(at(1900), election), [StoreId(2)]);
-        assert!(beats.fallen_silent(at(2000), election).is_empty() && !beats.is_store_alive(StoreId(2)));
+        assert!(beats.detect_unresponsive(at(1800), election).is_empty());
+        assert_eq!(beats.detect_unresponsive(at(1900), election), [StoreId(2)]);
+        assert!(beats.detect_unresponsive(at(2000), election).is_empty() && !beats.is_store_alive(StoreId(2)));
         assert!(!beats.on_heartbeat(at(2100), beat(7)) && beats.is_store_alive(StoreId(2)));
         assert!(beats.on_heartbeat(at(2200), beat(8)), "another process");
     }

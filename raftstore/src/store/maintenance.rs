@@ -17,33 +17,37 @@ pub(super) struct MaintenanceState {
     last_at: Instant,
     entries_since: u64,
     /// While a state engine sync is running: each region's applied index when it began, which that sync makes durable.
-    running: Option<BTreeMap<RegionId, LogIndex>>,
+    running_sync: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
 impl MaintenanceState {
     pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        MaintenanceState { interval, last_at: now, entries_since: 0, running: None }
+        MaintenanceState { interval, last_at: now, entries_since: 0, running_sync: None }
     }
 
-    pub(super) fn applied(&mut self, entries: usize) {
+    pub(super) fn count_applied(&mut self, entries: usize) {
         self.entries_since += entries as u64;
     }
 
     /// Returns whether to start a sync of the state engine now. If so, it calls `applied` for the regions' applied
     /// indexes, which `done` returns once they are durable.
-    pub(super) fn start(&mut self, now: Instant, applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>) -> bool {
+    pub(super) fn try_start_sync(
+        &mut self,
+        now: Instant,
+        applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>,
+    ) -> bool {
         let due = self.entries_since >= ENTRIES || (self.entries_since > 0 && now.since(self.last_at) >= self.interval);
-        if self.running.is_some() || !due {
+        if self.running_sync.is_some() || !due {
             return false;
         }
-        self.running = Some(applied());
+        self.running_sync = Some(applied());
         self.last_at = now;
         self.entries_since = 0;
         true
     }
 
     /// Ends the running sync, and returns the applied indexes that are now durable.
-    pub(super) fn done(&mut self) -> BTreeMap<RegionId, LogIndex> {
-        self.running.take().unwrap_or_default()
+    pub(super) fn finish_sync(&mut self) -> BTreeMap<RegionId, LogIndex> {
+        self.running_sync.take().unwrap_or_default()
     }
 }

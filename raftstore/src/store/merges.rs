@@ -23,29 +23,29 @@ use crate::{
     log::RegionLog,
     region::{
         Replica,
-        merge::{CommitMergeWait, moved_on},
+        merge::{CommitMergeWait, is_newer_epoch},
         message,
         outbox::{Outbox, Removal},
-        snapshot::EndingReplica,
+        snapshot::ReplicaToDestroy,
     },
 };
 
 impl StoreCore {
     /// Returns the region that `source` is being merged into, as that region's replica on this store knows it.
     pub(super) fn merge_target(&self, source: RegionId) -> Option<Arc<Region>> {
-        let into = self.replicas.get(&source)?.merges_into()?;
+        let into = self.replicas.get(&source)?.merge_target()?;
         self.replicas.get(&into).filter(|target| target.is_initialised()).map(|target| target.region().clone())
     }
 
     /// Lets each deferred CommitMerge entry be applied, once the local replica of the merge's source has caught up.
-    pub(super) fn open_gates(&mut self, out: &mut Outbox) {
-        for id in std::mem::take(&mut self.gated) {
-            let Some(gate) = self.replicas.get(&id).and_then(|target| target.gate()) else { continue };
+    pub(super) fn release_deferred_merges(&mut self, out: &mut Outbox) {
+        for id in std::mem::take(&mut self.deferred_merges) {
+            let Some(gate) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait()) else { continue };
             let opens = match gate {
                 CommitMergeWait::Closed => false,
                 CommitMergeWait::Open => true,
                 CommitMergeWait::Source(source, at, epoch) => match self.replicas.get_mut(&source) {
-                    Some(replica) if replica.can_be_absorbed(at, epoch) => true,
+                    Some(replica) if replica.is_ready_merge_source(at, epoch) => true,
                     Some(replica) => {
                         if replica.commit_through(at) {
                             self.dirty.insert(source);
@@ -58,81 +58,86 @@ impl StoreCore {
                 },
             };
             if opens && let Some(target) = self.replicas.get_mut(&id) {
-                target.open_gate(out);
-                self.gated.extend(out.gated.drain(..));
+                target.release_deferred_entries(out);
+                self.deferred_merges.extend(out.deferred_merges.drain(..));
             } else {
-                self.gated.insert(id);
+                self.deferred_merges.insert(id);
             }
         }
     }
 
     /// Removes the replica of a merge's source, after the target has applied CommitMerge. The source's Raft log is kept
     /// until the merge is synced, because a crash before that would bring the replica back.
-    pub(super) fn absorb(&mut self, target: &Arc<Region>, source: RegionId, out: &mut Outbox) {
-        if self.silence(source, target, out).is_none() {
+    pub(super) fn remove_merge_source(&mut self, target: &Arc<Region>, source: RegionId, out: &mut Outbox) {
+        if self.stop_merge_source(source, target, out).is_none() {
             return;
         }
-        if self.config.has(Planted::MergePurgesUnsynced) {
-            out.begin_log(source, RegionLog { removed: true, ..RegionLog::default() });
+        if self.config.has_planted_bug(Planted::MergePurgesUnsynced) {
+            out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         } else {
-            self.absent.absorbed.push(source);
+            self.absent.merged_unsynced.push(source);
         }
     }
 
     /// Stops a merge source's replica and records its tombstone in memory. Its state on disk is left to the caller.
-    pub(super) fn silence(&mut self, source: RegionId, target: &Region, out: &mut Outbox) -> Option<EndingReplica> {
+    pub(super) fn stop_merge_source(
+        &mut self,
+        source: RegionId,
+        target: &Region,
+        out: &mut Outbox,
+    ) -> Option<ReplicaToDestroy> {
         let mut replica = self.replicas.remove(&source)?;
         let peer = replica.peer();
         info!(store = self.config.store.0, region = source.0, peer = peer.id.0, into = target.id.0, "merged away");
-        replica.absorbed_by(target, out);
-        replica.end(out);
-        let merged = replica.merged_away().unwrap_or((target.id, target.epoch.version));
+        replica.on_merged_into(target, out);
+        replica.fail_pending_requests(out);
+        let merged = replica.merged_into().unwrap_or((target.id, target.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
-        self.writes.forget(source);
+        self.writes.drop_messages_of(source);
         self.absent.tombstones.insert(source, tombstone);
         self.dirty.remove(&source);
-        out.gone.push((source, Some(target.id)));
-        Some(EndingReplica { region: replica.region().clone(), tombstone })
+        out.removed_regions.push((source, Some(target.id)));
+        Some(ReplicaToDestroy { region: replica.region().clone(), tombstone })
     }
 
     /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
-    pub(super) fn purge_absorbed(&mut self, out: &mut Outbox) {
-        for source in std::mem::take(&mut self.absent.syncing) {
-            out.begin_log(source, RegionLog { removed: true, ..RegionLog::default() });
+    pub(super) fn purge_merged_logs(&mut self, out: &mut Outbox) {
+        for source in std::mem::take(&mut self.absent.merged_syncing) {
+            out.reset_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }
 
     /// Delivers the outgoing messages that are addressed to this store itself, which happens in merges.
-    pub(super) fn talk_to_itself(&mut self, now: Instant, out: &mut Outbox) {
+    pub(super) fn deliver_local_messages(&mut self, now: Instant, out: &mut Outbox) {
         let own_store = self.config.store;
         let (here, away): (Vec<_>, Vec<_>) =
             std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own_store);
         out.messages = away;
         for (_, envelope) in here {
-            self.received(now, envelope, out);
+            self.on_raft_message(now, envelope, out);
         }
     }
 
     /// Handles a MergeAsk or a MergeVerdict.
-    pub(super) fn about_a_merge(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) {
+    pub(super) fn on_merge_message(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let peer = |p: Option<wire::Peer>| p.and_then(|p| Peer::try_from(p).ok());
         let (Some(from), Some(to)) = (peer(envelope.from), peer(envelope.to)) else { return };
         let region = RegionId(envelope.region_id);
         if let Some(merge_request) = envelope.merge_ask {
-            self.merge_asked(region, from, to, merge_request, out);
+            self.on_merge_request(region, from, to, merge_request, out);
         } else if let Some(verdict) = envelope.merge_verdict {
-            self.merge_judged(region, to, verdict, out);
+            self.on_merge_verdict(region, to, verdict, out);
         }
     }
 
-    fn merge_asked(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
+    fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
         let source = RegionId(request.source_id);
         let buried = self.absent.tombstones.get(&source).and_then(|buried| buried.merged);
         let absorbed = buried.filter(|(into, _)| *into == target);
         let then = request.target_epoch.map(Epoch::from).unwrap_or_default();
         let here = self.replicas.get(&target).filter(|replica| replica.peer().id == to.id);
-        let gone_on = here.is_some_and(|replica| moved_on(replica.region().epoch, then))
-            || (buried.is_none() && self.ended_behind(target, to, then));
+        let gone_on = here.is_some_and(|replica| is_newer_epoch(replica.region().epoch, then))
+            || (buried.is_none() && self.is_target_merged_away(target, to, then));
         if gone_on || absorbed.is_some() {
             let verdict = wire::MergeVerdict {
                 source_epoch: request.source_epoch,
@@ -142,31 +147,32 @@ impl StoreCore {
             };
             return apply_merge_verdict(source, to, from, verdict, out);
         }
-        let prepared = self.replicas.get(&source).and_then(|s| Some((s.region().clone(), s.prepared()?.clone())));
-        if let Some(replica) = self.replica(target).filter(|replica| replica.peer().id == to.id)
-            && replica.leads()
+        let prepared = self.replicas.get(&source).and_then(|s| Some((s.region().clone(), s.prepared_merge()?.clone())));
+        if let Some(replica) = self.touch_replica(target).filter(|replica| replica.peer().id == to.id)
+            && replica.is_leader()
             && replica.region().epoch == then
         {
-            replica.asked_to_merge(request, prepared.as_ref().map(|(region, prepared)| (&**region, prepared)));
+            replica.on_merge_request(request, prepared.as_ref().map(|(region, prepared)| (&**region, prepared)));
         }
     }
 
     /// Returns whether the local tombstone of the merge target shows that its peer `own_peer` moved past the epoch
     /// `then`, and was later merged into a third region. Unless the source has a tombstone here too, the source's merge
     /// can then never commit.
-    fn ended_behind(&self, target: RegionId, own_peer: Peer, then: Epoch) -> bool {
-        let ended =
-            |buried: &Tombstone| buried.peer == own_peer.id && buried.merged.is_some() && moved_on(buried.epoch, then);
+    fn is_target_merged_away(&self, target: RegionId, own_peer: Peer, then: Epoch) -> bool {
+        let ended = |buried: &Tombstone| {
+            buried.peer == own_peer.id && buried.merged.is_some() && is_newer_epoch(buried.epoch, then)
+        };
         self.absent.tombstones.get(&target).is_some_and(ended)
     }
 
-    fn merge_judged(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
+    fn on_merge_verdict(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
         let epoch = verdict.source_epoch.map(Epoch::from).unwrap_or_default();
-        let Some(replica) = self.replica(source).filter(|replica| replica.peer().id == to.id) else { return };
+        let Some(replica) = self.touch_replica(source).filter(|replica| replica.peer().id == to.id) else { return };
         if !verdict.absorbed {
-            return replica.never_merged(epoch);
+            return replica.on_merge_rejected(epoch);
         }
-        if moved_on(replica.region().epoch, epoch) {
+        if is_newer_epoch(replica.region().epoch, epoch) {
             return;
         }
         // If the target's replica on this store has not applied the merge yet, it still needs the source's data. In
@@ -175,16 +181,22 @@ impl StoreCore {
         let merged = (target, verdict.target_version);
         let lacks_it = |target: &Replica| target.is_initialised() && target.region().epoch.version < merged.1;
         if self.replicas.get(&target).is_some_and(lacks_it) {
-            self.replicas.entry(source).and_modify(|replica| replica.told_of_its_end(merged.0, merged.1));
+            self.replicas.entry(source).and_modify(|replica| replica.mark_merged_away(merged.0, merged.1));
             return;
         }
         let reason = "its region was merged into another one";
-        out.removed.push(Removal { region: source, epoch, reason, merged: Some(merged) });
+        out.pending_removals.push(Removal { region: source, epoch, reason, merged_into: Some(merged) });
     }
 
     /// Answers a peer that does not know yet that its region was merged away. If its message requests a vote or asks
     /// about its membership, it is told of the merge.
-    pub(super) fn answer_orphan(&self, region: RegionId, from: Peer, envelope: &wire::RaftMessage, out: &mut Outbox) {
+    pub(super) fn notify_merged_peer(
+        &self,
+        region: RegionId,
+        from: Peer,
+        envelope: &wire::RaftMessage,
+        out: &mut Outbox,
+    ) {
         let Some(buried) = self.absent.tombstones.get(&region) else { return };
         let (Some((into, version)), Some(own_peer)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))
         else {

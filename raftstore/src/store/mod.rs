@@ -59,7 +59,7 @@ use lifecycle::AbsentReplicas;
 use liveness::StoreLiveness;
 use maintenance::MaintenanceState;
 use slow_score::SlowScore;
-use snapshots::Snapshots;
+use snapshots::StoreSnapshots;
 use writes::InFlightWrites;
 
 /// The Raft state machine of a store: it holds all of the store's replicas, and does no I/O itself.
@@ -77,13 +77,13 @@ pub struct StoreCore {
     writes: InFlightWrites,
     last_tick: Instant,
     maintenance: MaintenanceState,
-    snapshots: Snapshots,
-    beats: StoreLiveness,
-    spares: DeferredAppends,
+    snapshots: StoreSnapshots,
+    liveness: StoreLiveness,
+    deferred_appends: DeferredAppends,
     /// The level of free space on this store's disk.
-    room: DiskRoom,
+    disk_space: DiskRoom,
     /// The replicas that defer a CommitMerge entry until the merge's source has caught up.
-    gated: BTreeSet<RegionId>,
+    deferred_merges: BTreeSet<RegionId>,
 }
 
 impl StoreCore {
@@ -97,9 +97,9 @@ impl StoreCore {
         let config = Arc::new(config);
         let now = clock.now();
         install::recover(&engine, &log)?;
-        let (replicas, tombstones) = boot::replicas(&config, &*engine, &log)?;
+        let (replicas, tombstones) = boot::load_replicas(&config, &*engine, &log)?;
         let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
-        let seen = replicas.iter().map(|replica| replica.seen(now)).collect();
+        let seen = replicas.iter().map(|replica| replica.observation(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, seen);
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|r| (r.id(), r)).collect();
         let core = StoreCore {
@@ -112,11 +112,11 @@ impl StoreCore {
             absent,
             writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
             last_tick: now,
-            snapshots: Snapshots::default(),
-            beats: StoreLiveness::new(now),
-            spares: DeferredAppends::default(),
-            room: DiskRoom::Enough,
-            gated: BTreeSet::new(),
+            snapshots: StoreSnapshots::default(),
+            liveness: StoreLiveness::new(now),
+            deferred_appends: DeferredAppends::default(),
+            disk_space: DiskRoom::Enough,
+            deferred_merges: BTreeSet::new(),
             config,
         };
         Ok((core, handle))
@@ -136,15 +136,15 @@ impl StoreCore {
     /// Returns when the appends that are being delayed for followers outside the quorum are due to be sent; `None` if
     /// there are none.
     pub fn holds_appends_until(&self) -> Option<Instant> {
-        self.spares.next_due()
+        self.deferred_appends.next_due()
     }
 
     /// Processes a batch of events and returns the I/O to perform. `now` must be read from the clock before the call,
     /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
-        let (mut out, mut slow_score) = (Outbox::new(self.snapshots.orders(self.beats.full())), None);
+        let (mut out, mut slow_score) = (Outbox::new(self.snapshots.new_task_batch(self.liveness.full_stores())), None);
         for event in events {
-            self.step(now, event, &mut out);
+            self.handle_event(now, event, &mut out);
             self.stop_removed_replicas(&mut out);
         }
         if now.since(self.last_tick) >= self.config.tick {
@@ -154,20 +154,20 @@ impl StoreCore {
                 self.tick_heartbeats(now, &mut out);
             }
             self.tick(now, &mut out);
-            self.hand_over(now);
-            slow_score = Some(self.writes.pace.update_score(now));
+            self.evict_leaders_if_unfit(now);
+            slow_score = Some(self.writes.slow_score.update_score(now));
         }
-        self.open_gates(&mut out);
+        self.release_deferred_merges(&mut out);
         while !self.dirty.is_empty() {
             for region in std::mem::take(&mut self.dirty) {
-                self.collect(now, region, &mut out);
+                self.collect_output(now, region, &mut out);
             }
-            self.gated.extend(out.gated.drain(..));
-            self.open_gates(&mut out);
-            self.talk_to_itself(now, &mut out);
+            self.deferred_merges.extend(out.deferred_merges.drain(..));
+            self.release_deferred_merges(&mut out);
+            self.deliver_local_messages(now, &mut out);
             self.stop_removed_replicas(&mut out);
         }
-        Effects { slow_score, ..self.effects(now, out) }
+        Effects { slow_score, ..self.build_effects(now, out) }
     }
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
@@ -175,7 +175,7 @@ impl StoreCore {
         // Only the replicas in `awake` tick. Add those that have just left hibernation, which are always in `dirty`.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
-            let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_asleep()) else { continue };
+            let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_hibernating()) else { continue };
             self.awake.insert(region);
             if replica.tick(now, may_lead, out) {
                 self.dirty.insert(region);
@@ -184,24 +184,24 @@ impl StoreCore {
         self.absent.tick();
     }
 
-    fn collect(&mut self, now: Instant, region: RegionId, out: &mut Outbox) {
+    fn collect_output(&mut self, now: Instant, region: RegionId, out: &mut Outbox) {
         let target = self.merge_target(region);
         let Some(replica) = self.replicas.get_mut(&region) else { return };
         replica.drive_merge(now, target.as_deref(), out);
-        replica.collect(now, out);
-        if !replica.is_asleep() {
+        replica.collect_output(now, out);
+        if !replica.is_hibernating() {
             self.awake.insert(region);
         }
         if replica.is_initialised() {
-            out.seen.push(replica.seen(now));
+            out.observations.push(replica.observation(now));
         }
     }
 
-    fn step(&mut self, now: Instant, event: Event, out: &mut Outbox) {
+    fn handle_event(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         match event {
             Event::Received(envelopes) => {
                 for envelope in envelopes {
-                    self.received(now, envelope, out);
+                    self.on_raft_message(now, envelope, out);
                     self.stop_removed_replicas(out);
                 }
             }
@@ -210,77 +210,77 @@ impl StoreCore {
                 let refuse = |error: RegionError, out: &mut Outbox| {
                     propose::answer(&mut out.replies, ticket, Err(error.into()));
                 };
-                if let Some(error) = self.lacks_room(region) {
+                if let Some(error) = self.disk_full_error(region) {
                     return refuse(error, out);
                 }
-                match self.replica(region) {
+                match self.touch_replica(region) {
                     Some(replica) => replica.propose(request, out),
                     None => refuse(RegionError::region_not_found(region), out),
                 }
             }
-            Event::Read(ticket, target) => match self.replica(target.region) {
-                Some(replica) => replica.read(ticket, &target, out),
-                None => out.replies.push(no_region_to_read(ticket, target.region)),
+            Event::Read(ticket, target) => match self.touch_replica(target.region) {
+                Some(replica) => replica.request_read_index(ticket, &target, out),
+                None => out.replies.push(no_replica_read_reply(ticket, target.region)),
             },
             // `Look` asks for the replicas' current state to be published. That always happens before replies are
             // delivered, so replying is enough.
             Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
-            Event::Admin(request) => self.admin(now, request, out),
+            Event::Admin(request) => self.handle_admin(now, request, out),
             Event::Campaign(region) => {
-                if let Some(replica) = self.replica(region) {
+                if let Some(replica) = self.touch_replica(region) {
                     replica.campaign(now, out);
                 }
             }
-            Event::Unreachable(store) => self.unreachable(store),
-            Event::LogWritten(sequence) => self.written(now, sequence, out),
+            Event::Unreachable(store) => self.report_unreachable(store),
+            Event::LogWritten(sequence) => self.on_log_written(now, sequence, out),
             Event::Applied(applied) => {
                 for applied in applied {
-                    self.applied(now, applied, out);
+                    self.on_applied(now, applied, out);
                     self.stop_removed_replicas(out);
                 }
             }
             Event::MaintenanceDone => {
-                self.purge_absorbed(out);
-                for (region, applied) in self.maintenance.done() {
-                    if let Some(replica) = self.replica(region) {
-                        replica.engine_synced(applied);
+                self.purge_merged_logs(out);
+                for (region, applied) in self.maintenance.finish_sync() {
+                    if let Some(replica) = self.touch_replica(region) {
+                        replica.on_engine_synced(applied);
                     }
                 }
             }
             Event::SnapshotMade(id, snapshot_index) => {
-                if let Some(replica) = self.replica(id.region) {
-                    replica.snapshot_made(id, snapshot_index, out);
+                if let Some(replica) = self.touch_replica(id.region) {
+                    replica.on_snapshot_built(id, snapshot_index, out);
                 }
             }
             Event::SnapshotSent { id, peer, outcome } => {
-                if let Some(replica) = self.replica(id.region) {
-                    replica.snapshot_sent(id, peer, outcome);
+                if let Some(replica) = self.touch_replica(id.region) {
+                    replica.on_snapshot_sent(id, peer, outcome);
                 }
             }
-            Event::SnapshotArrived(arrived) => self.snapshot_arrived(now, *arrived, out),
-            Event::SnapshotTaken(region) => self.snapshot_taken(region, out),
-            Event::DiskFree(bytes) => self.disk_free(bytes),
+            Event::SnapshotArrived(arrived) => self.on_snapshot_received(now, *arrived, out),
+            Event::SnapshotTaken(region) => self.on_snapshot_installed(region, out),
+            Event::DiskFree(bytes) => self.update_disk_space(bytes),
             Event::LacksPd(lacks_pd) => self.set_lacks_pd(lacks_pd),
-            Event::Damaged => self.beats.set_damaged(self.config.store, true),
-            Event::Unreadable(region) => self.hand_over_unreadable(now, region),
-            Event::Resolve(ts, regions) => self.resolve(now, ts, &regions, out),
+            Event::Damaged => self.liveness.set_damaged(self.config.store, true),
+            Event::Unreadable(region) => self.evict_unreadable_leader(now, region),
+            Event::Resolve(ts, regions) => self.broadcast_resolved_ts(now, ts, &regions, out),
         }
     }
 
-    fn applied(&mut self, now: Instant, applied: ApplyResult, out: &mut Outbox) {
+    fn on_applied(&mut self, now: Instant, applied: ApplyResult, out: &mut Outbox) {
         match applied {
             ApplyResult::Entries { region, position, outcomes } => {
-                self.maintenance.applied(outcomes.len());
-                self.follow_changes(now, region, &outcomes, out);
-                if let Some(replica) = self.replica(region) {
-                    replica.applied(position, outcomes, out);
+                self.maintenance.count_applied(outcomes.len());
+                self.handle_region_changes(now, region, &outcomes, out);
+                if let Some(replica) = self.touch_replica(region) {
+                    replica.on_applied(position, outcomes, out);
                 }
             }
-            ApplyResult::Destroyed(region) => self.destroyed(region, out),
+            ApplyResult::Destroyed(region) => self.on_destroyed(region, out),
         }
     }
 
-    fn admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
+    fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let (ticket, region) = (request.ticket, request.target.region);
         let taken = match &request.change {
             AdminChange::Split(at) => at.iter().find(|new| self.replicas.contains_key(&new.id)),
@@ -299,8 +299,8 @@ impl StoreCore {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
             _ => None,
         };
-        match self.replica(region) {
-            Some(replica) => replica.admin(now, request, neighbour.as_deref(), out),
+        match self.touch_replica(region) {
+            Some(replica) => replica.handle_admin(now, request, neighbour.as_deref(), out),
             None => {
                 let error = RegionError::region_not_found(region);
                 out.replies.push((ticket, RequestOutcome::Admin(Err(error.into()))));
@@ -309,38 +309,39 @@ impl StoreCore {
     }
 
     /// Returns the region's replica, and marks it dirty so that its pending messages and writes are collected.
-    fn replica(&mut self, region: RegionId) -> Option<&mut Replica> {
+    fn touch_replica(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
         self.dirty.insert(region);
         Some(replica)
     }
 
-    fn unreachable(&mut self, store: StoreId) {
+    fn report_unreachable(&mut self, store: StoreId) {
         for (region, replica) in &mut self.replicas {
-            if replica.unreachable(store) {
+            if replica.report_unreachable(store) {
                 self.dirty.insert(*region);
             }
         }
     }
 
-    fn written(&mut self, now: Instant, sequence: u64, out: &mut Outbox) {
-        while let Some(written) = self.writes.end(now, sequence) {
+    fn on_log_written(&mut self, now: Instant, sequence: u64, out: &mut Outbox) {
+        while let Some(written) = self.writes.complete_oldest(now, sequence) {
             if written.synced {
-                self.beats.synced(now);
+                self.liveness.on_log_synced(now);
             }
-            for messages in written.held {
-                if let Some(replica) = self.replica(messages.region) {
-                    replica.persisted(messages.number);
+            for messages in written.held_messages {
+                if let Some(replica) = self.touch_replica(messages.region) {
+                    replica.on_persisted(messages.ready_number);
                 }
                 out.messages.extend(messages.messages);
             }
         }
     }
 
-    fn effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
+    fn build_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_batch();
-        let Outbox { seen, gone, resolved, replies, apply, .. } = out;
-        let leader_applies = apply.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::leads));
+        let Outbox { observations: seen, removed_regions: gone, resolved, replies, apply_tasks: apply, .. } = out;
+        let leader_applies =
+            apply.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::is_leader));
         let mut effects = Effects {
             seen,
             gone: gone.iter().map(|(region, _)| *region).collect(),
@@ -349,45 +350,46 @@ impl StoreCore {
             replies,
             apply,
             leader_applies,
-            room: self.room,
+            room: self.disk_space,
             lost_log: out.lost_log,
             ..Effects::default()
         };
-        out.needed.into_iter().for_each(|store| self.spares.was_needed(store));
+        out.quorum_stores.into_iter().for_each(|store| self.deferred_appends.rank_first(store));
         for (store, envelope) in out.messages {
-            let is_spare = |replica: &Replica| replica.is_spare(store, |store| self.spares.rank(store));
+            let is_spare =
+                |replica: &Replica| replica.can_defer_appends(store, |store| self.deferred_appends.rank(store));
             let may_wait =
                 message::is_append(&envelope) && self.replicas.get(&RegionId(envelope.region_id)).is_some_and(is_spare);
-            self.spares.push(store, envelope, may_wait);
+            self.deferred_appends.push(store, envelope, may_wait);
         }
-        effects.sends = self.spares.take_due(now, self.config.spare_pause);
+        effects.sends = self.deferred_appends.take_due(now, self.config.spare_pause);
         let probes = self.config.hibernates
             && self.writes.is_idle()
-            && self.beats.probe_is_due(now, self.config.election_timeout());
+            && self.liveness.probe_is_due(now, self.config.election_timeout());
         if !batch.is_empty() || probes {
             let sync = out.sync || probes;
-            let sequence = self.writes.begin(now, out.held, sync);
+            let sequence = self.writes.begin(now, out.held_messages, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
-        } else if !out.held.is_empty() {
+        } else if !out.held_messages.is_empty() {
             // These messages may be sent only once the log is durable. There is no new log write, so attach them to the
             // last one in flight.
-            self.writes.hold(out.held);
+            self.writes.hold(out.held_messages);
         }
-        let (last, first_open) = (self.writes.last(), self.writes.first_open());
-        effects.snapshots = self.snapshots.tasks(out.snapshots, last, first_open);
+        let (last, first_open) = (self.writes.last(), self.writes.oldest_sequence());
+        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
         // Tell the engine sync only about replicas with unsynced changes. Each of them is processed again when the sync
         // completes, and idle replicas can be spared that work.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
         effects.maintenance =
-            self.maintenance.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
+            self.maintenance.try_start_sync(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
         if effects.maintenance {
-            self.absent.syncing.append(&mut self.absent.absorbed);
+            self.absent.merged_syncing.append(&mut self.absent.merged_unsynced);
         }
         effects
     }
 }
 
-fn no_region_to_read(ticket: RequestId, region: RegionId) -> (RequestId, RequestOutcome) {
+fn no_replica_read_reply(ticket: RequestId, region: RegionId) -> (RequestId, RequestOutcome) {
     (ticket, RequestOutcome::Readable(Err(RegionError::region_not_found(region))))
 }

@@ -23,7 +23,7 @@ use tracing::warn;
 
 use super::{
     boot::{BootError, apply_state, check_log, for_each_record},
-    lifecycle::first_records,
+    lifecycle::initial_log_write,
 };
 use crate::{
     Applier, StoreConfig,
@@ -84,7 +84,7 @@ fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) ->
     let state = log.load(region.id)?;
     let last = state.as_ref().map_or(INITIAL, |l| l.last);
     let unapplied_memberships = match state.is_some() && !taking_snapshot {
-        true => memberships(log, &region, applied.index.0 + 1..last.index.0 + 1)?,
+        true => replay_conf_changes(log, &region, applied.index.0 + 1..last.index.0 + 1)?,
         false => Vec::new(),
     };
     let term = Term(state.map_or(INITIAL.term.0, |l| l.hard_state.term));
@@ -92,7 +92,11 @@ fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) ->
 }
 
 /// Returns what the membership changes among these log entries make of `region`.
-fn memberships(log: &dyn LogEngine, region: &Region, mut indexes: Range<u64>) -> Result<Vec<Region>, BootError> {
+fn replay_conf_changes(
+    log: &dyn LogEngine,
+    region: &Region,
+    mut indexes: Range<u64>,
+) -> Result<Vec<Region>, BootError> {
     let mut found = Vec::new();
     while !indexes.is_empty() {
         let mut entries = Vec::new();
@@ -109,13 +113,13 @@ fn memberships(log: &dyn LogEngine, region: &Region, mut indexes: Range<u64>) ->
     Ok(found)
 }
 
-fn damaged(region: RegionId, reason: impl Into<String>) -> BootError {
+fn damage_error(region: RegionId, reason: impl Into<String>) -> BootError {
     BootError::Damaged { region, why: reason.into() }
 }
 
-fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
+fn read_region(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
     let value = engine.snapshot().get(Cf::Meta, &keys::region_key(region))?;
-    let value = value.ok_or_else(|| damaged(region, "it is not here"))?;
+    let value = value.ok_or_else(|| damage_error(region, "it is not here"))?;
     Ok(keys::decode_region(&value).map_err(|e| EngineError::Corrupt(e.to_string()))?)
 }
 
@@ -127,7 +131,7 @@ pub fn catch_up(
     store: StoreId,
     region: RegionId,
 ) -> Result<(), BootError> {
-    let region = stored(&**engine, region)?;
+    let region = read_region(&**engine, region)?;
     apply_all(engine, log, store, &region).map(drop)
 }
 
@@ -142,19 +146,19 @@ pub fn go_on_alone(
     floor: RecoveryFloor,
     also: impl FnOnce(&dyn Snapshot) -> Result<Vec<WriteOp>, EngineError>,
 ) -> Result<Region, BootError> {
-    let before = stored(&**engine, region)?;
-    let peer = before.peer_on(store).ok_or_else(|| damaged(region, format!("{store} has no peer in it")))?;
+    let before = read_region(&**engine, region)?;
+    let peer = before.peer_on(store).ok_or_else(|| damage_error(region, format!("{store} has no peer in it")))?;
     if before.peers.len() == 1 && before.epoch.conf_ver > floor.conf_ver {
         return Ok(before);
     }
     let last = apply_all(engine, log, store, &before)?;
-    let mut now = stored(&**engine, region)?;
+    let mut now = read_region(&**engine, region)?;
     now.epoch.conf_ver = now.epoch.conf_ver.max(floor.conf_ver) + 1;
     now.peers = vec![Peer { role: PeerRole::Voter, ..peer }];
     raise_term(log, region, floor.term, last)?;
     let mut ops = also(&*engine.snapshot())?;
     if let Some((range, version)) = floor.keeps {
-        ops.extend(narrowed(&mut now, &range, version)?);
+        ops.extend(shrink_range(&mut now, &range, version)?);
     }
     ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region), keys::encode_region(&now)));
     engine.write(WriteBatch { ops })?;
@@ -165,10 +169,10 @@ pub fn go_on_alone(
 
 /// Shrinks the region's range to `keeps`. Returns the writes that delete the data outside it, which belongs to newer
 /// regions.
-fn narrowed(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
+fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
     let old = region.range.clone();
     let Some(range) = old.intersect(keeps) else {
-        return Err(damaged(region.id, "nothing is left of what it should keep of its range"));
+        return Err(damage_error(region.id, "nothing is left of what it should keep of its range"));
     };
     let mut ops = Vec::new();
     if range != old {
@@ -198,21 +202,21 @@ fn apply_all(
     let id = region.id;
     let snapshot = engine.snapshot();
     if snapshot.get(Cf::Meta, &keys::snapshot_key(id))?.is_some() {
-        return Err(damaged(
+        return Err(damage_error(
             id,
             "a snapshot of it is half taken: start the store once, so that it is taken or given up",
         ));
     }
-    let apply = apply_state(&*snapshot, id)?.ok_or_else(|| damaged(id, "it has no apply state"))?;
+    let apply = apply_state(&*snapshot, id)?.ok_or_else(|| damage_error(id, "it has no apply state"))?;
     let Some(found) = log.load(id)? else { return Ok(apply.applied.index) };
-    check_log(&found, &apply).map_err(|reason| damaged(id, reason))?;
+    check_log(&found, &apply).map_err(|reason| damage_error(id, reason))?;
     let applier = Applier::new(engine.clone(), &StoreConfig::new(store, 0));
     let mut next = apply.applied.index.0 + 1;
     while next <= found.last.index.0 {
         let mut entries = Vec::new();
         log.entries(id, LogIndex(next), LogIndex(found.last.index.0 + 1), APPLY_BYTES, &mut entries)?;
         next += entries.len() as u64;
-        let region = Arc::new(stored(&**engine, id)?);
+        let region = Arc::new(read_region(&**engine, id)?);
         applier.run(vec![ApplyTask { region, work: ApplyWork::Entries(entries) }])?;
     }
     engine.sync()?;
@@ -229,7 +233,7 @@ fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex
     let change = match log.load(region)? {
         Some(found) => RegionLog { hard_state: raised(&found), ..RegionLog::default() },
         None => {
-            let first = first_records(log.hard_states_without_log()?.get(&region));
+            let first = initial_log_write(log.hard_states_without_log()?.get(&region));
             let born = LogState { hard_state: first.hard_state.clone().unwrap_or_default(), ..LogState::default() };
             RegionLog { hard_state: raised(&born), ..first }
         }

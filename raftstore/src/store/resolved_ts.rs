@@ -20,11 +20,17 @@ impl StoreCore {
     /// Tells the followers of `regions` that they may serve reads up to `ts`, once they reach the leader's applied
     /// index. Regions for which this store holds no leader lease are skipped. The caller guarantees that no later write
     /// is visible at `ts`.
-    pub(super) fn resolve(&mut self, now: Instant, ts: Timestamp, regions: &[(RegionId, Epoch)], out: &mut Outbox) {
+    pub(super) fn broadcast_resolved_ts(
+        &mut self,
+        now: Instant,
+        ts: Timestamp,
+        regions: &[(RegionId, Epoch)],
+        out: &mut Outbox,
+    ) {
         let mut by_store = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
         for (id, epoch) in regions {
             let Some(replica) = self.replicas.get(id) else { continue };
-            let Some(index) = replica.resolves(now, *epoch) else { continue };
+            let Some(index) = replica.resolved_ts_index(now, *epoch) else { continue };
             out.resolved.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
             let region = wire::ResolvedRegion { region_id: id.0, epoch: Some((*epoch).into()), index: index.0 };
             let others = replica.region().peers.iter().filter(|peer| peer.store != self.config.store);
@@ -40,7 +46,7 @@ impl StoreCore {
     }
 
     /// Handles the resolved timestamps that another store has sent for regions that it leads.
-    pub(super) fn heard_resolved(&self, resolved: &wire::Resolved, out: &mut Outbox) {
+    pub(super) fn on_resolved_ts(&self, resolved: &wire::Resolved, out: &mut Outbox) {
         for region in &resolved.regions {
             let (Some(epoch), ts) = (region.epoch.map(Epoch::from), Timestamp(resolved.ts)) else { continue };
             let mark = ResolvedTsMark { epoch, ts, index: LogIndex(region.index) };

@@ -36,30 +36,36 @@ pub(super) struct SlowScore {
     score: f64,
     /// When the last log write ended. The next write is timed from here at the earliest, so that queueing is not
     /// counted.
-    ended: Instant,
-    looked: Instant,
+    last_write_at: Instant,
+    updated_at: Instant,
     /// The time spent in slow log writes since the score was last updated (`looked`).
-    slow: Duration,
+    slow_time: Duration,
 }
 
 impl SlowScore {
     pub(super) fn new(now: Instant, election: Duration) -> Self {
-        SlowScore { slow_from: election / SLOW_PART, score: 0.0, ended: now, looked: now, slow: Duration::ZERO }
+        SlowScore {
+            slow_from: election / SLOW_PART,
+            score: 0.0,
+            last_write_at: now,
+            updated_at: now,
+            slow_time: Duration::ZERO,
+        }
     }
 
     /// Records that a write issued at `begun` is durable. Writes complete in order.
-    pub(super) fn wrote(&mut self, now: Instant, begun: Instant) {
-        let took = now.since(begun.max(self.ended));
-        self.ended = now;
+    pub(super) fn record_write(&mut self, now: Instant, begun: Instant) {
+        let took = now.since(begun.max(self.last_write_at));
+        self.last_write_at = now;
         if took >= self.slow_from {
-            self.slow += took;
+            self.slow_time += took;
         }
     }
 
     /// Updates the disk's slowness score and returns it, from 0 (healthy) to 100. Call it every tick.
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
-        let elapsed = now.since(std::mem::replace(&mut self.looked, now));
-        let slow = std::mem::take(&mut self.slow).min(STALL_MAX);
+        let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
+        let slow = std::mem::take(&mut self.slow_time).min(STALL_MAX);
         let well = elapsed.saturating_sub(slow);
         let change = slow.as_secs_f64() * UP_PER_SECOND - well.as_secs_f64() * DOWN_PER_SECOND;
         self.score = (self.score + change).clamp(0.0, WORST);
@@ -79,7 +85,7 @@ mod tests {
     fn write(pace: &mut SlowScore, from: u64, seconds: u64, took: u64) -> u32 {
         let (end, mut now, mut score) = (from + seconds * 1000, from, 0);
         while now < end {
-            pace.wrote(at(now + took), at(now));
+            pace.record_write(at(now + took), at(now));
             now += took;
             score = pace.update_score(at(now));
         }
@@ -101,10 +107,10 @@ mod tests {
     fn one_long_write_is_a_hiccup_and_those_that_wait_for_it_are_not_counted_twice() {
         let mut pace = SlowScore::new(at(0), Duration::from_secs(1));
         for n in 0..10 {
-            pace.wrote(at(2_000), at(n * 100));
+            pace.record_write(at(2_000), at(n * 100));
         }
         assert_eq!(pace.update_score(at(2_000)), 30);
-        pace.wrote(at(3_602_000), at(2_000));
+        pace.record_write(at(3_602_000), at(2_000));
         assert!(pace.update_score(at(3_602_000)) < 50, "the machine was asleep for an hour");
     }
 }

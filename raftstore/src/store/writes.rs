@@ -11,33 +11,33 @@ use crate::{clock::Instant, region::outbox::MessagesAfterPersist};
 struct InFlightWrite {
     sequence: u64,
     /// The messages that wait for this write.
-    held: Vec<MessagesAfterPersist>,
+    held_messages: Vec<MessagesAfterPersist>,
     synced: bool,
     begun: Instant,
 }
 
 /// All log writes in flight. They complete in the order in which they started.
 pub(super) struct InFlightWrites {
-    open: VecDeque<InFlightWrite>,
+    queue: VecDeque<InFlightWrite>,
     last_sequence: u64,
     /// Rates how slow the log's disk is, from the durations of the synced log writes.
-    pub(super) pace: SlowScore,
+    pub(super) slow_score: SlowScore,
 }
 
 /// A completed Raft log write, with the messages that had to wait for it and may now be sent.
 pub(super) struct CompletedWrite {
-    pub(super) held: Vec<MessagesAfterPersist>,
+    pub(super) held_messages: Vec<MessagesAfterPersist>,
     pub(super) synced: bool,
 }
 
 impl InFlightWrites {
     pub(super) fn new(pace: SlowScore) -> Self {
-        InFlightWrites { open: VecDeque::new(), last_sequence: 0, pace }
+        InFlightWrites { queue: VecDeque::new(), last_sequence: 0, slow_score: pace }
     }
 
     /// Returns whether no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.open.is_empty()
+        self.queue.is_empty()
     }
 
     /// Returns the sequence number of the latest write.
@@ -46,38 +46,44 @@ impl InFlightWrites {
     }
 
     /// Returns the sequence number of the oldest write in flight.
-    pub(super) fn first_open(&self) -> Option<u64> {
-        self.open.front().map(|w| w.sequence)
+    pub(super) fn oldest_sequence(&self) -> Option<u64> {
+        self.queue.front().map(|w| w.sequence)
     }
 
     /// Returns when the oldest pending synced write started; `None` if there is none.
-    pub(super) fn waiting_since(&self) -> Option<Instant> {
-        self.open.iter().find(|writing| writing.synced).map(|writing| writing.begun)
+    pub(super) fn oldest_sync_start(&self) -> Option<Instant> {
+        self.queue.iter().find(|writing| writing.synced).map(|writing| writing.begun)
     }
 
     /// Registers a new write, and returns its sequence number.
     pub(super) fn begin(&mut self, now: Instant, messages: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
         self.last_sequence += 1;
-        self.open.push_back(InFlightWrite { sequence: self.last_sequence, held: messages, synced, begun: now });
+        self.queue.push_back(InFlightWrite {
+            sequence: self.last_sequence,
+            held_messages: messages,
+            synced,
+            begun: now,
+        });
         self.last_sequence
     }
 
     /// Holds messages back until the most recent log write in flight has completed.
     pub(super) fn hold(&mut self, messages: Vec<MessagesAfterPersist>) {
-        self.open.back_mut().expect("something is held back by a write").held.extend(messages);
+        self.queue.back_mut().expect("something is held back by a write").held_messages.extend(messages);
     }
 
     /// Completes the oldest write, if its number is at most `sequence`.
-    pub(super) fn end(&mut self, now: Instant, sequence: u64) -> Option<CompletedWrite> {
-        let InFlightWrite { held, synced, begun, .. } = self.open.pop_front_if(|w| w.sequence <= sequence)?;
+    pub(super) fn complete_oldest(&mut self, now: Instant, sequence: u64) -> Option<CompletedWrite> {
+        let InFlightWrite { held_messages: held, synced, begun, .. } =
+            self.queue.pop_front_if(|w| w.sequence <= sequence)?;
         if synced {
-            self.pace.wrote(now, begun);
+            self.slow_score.record_write(now, begun);
         }
-        Some(CompletedWrite { held, synced })
+        Some(CompletedWrite { held_messages: held, synced })
     }
 
     /// Drops a removed replica's messages that wait for a log write.
-    pub(super) fn forget(&mut self, region: RegionId) {
-        self.open.iter_mut().for_each(|writing| writing.held.retain(|messages| messages.region != region));
+    pub(super) fn drop_messages_of(&mut self, region: RegionId) {
+        self.queue.iter_mut().for_each(|writing| writing.held_messages.retain(|messages| messages.region != region));
     }
 }

@@ -16,7 +16,7 @@ const KEPT_AT_MOST: usize = 32;
 pub(crate) struct RecentHashes(Mutex<VecDeque<HashedReplica>>);
 
 impl RecentHashes {
-    pub(crate) fn keep(&self, verified: HashedReplica) {
+    pub(crate) fn insert(&self, verified: HashedReplica) {
         let mut hashes = self.0.lock();
         // Replace an earlier result of the same comparison, whose entry may be replayed after a restart.
         hashes.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
@@ -26,7 +26,7 @@ impl RecentHashes {
         hashes.push_back(verified);
     }
 
-    pub(crate) fn of(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
+    pub(crate) fn get(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
         self.0.lock().iter().rev().find(|v| v.id == id && v.region.id == region).cloned()
     }
 }

@@ -68,17 +68,17 @@ pub struct MerkleTree {
 pub struct Builder {
     range: KeyRange,
     records: u64,
-    open: Sha256,
-    start: Bytes,
-    last: Vec<u8>,
+    leaf_hasher: Sha256,
+    leaf_start: Bytes,
+    last_key: Vec<u8>,
     nodes: Vec<Node>,
 }
 
-fn zero_bits(key: &[u8]) -> u32 {
+fn key_hash_zeros(key: &[u8]) -> u32 {
     crc32fast::hash(key).trailing_zeros()
 }
 
-fn field(hash: &mut Sha256, bytes: &[u8]) {
+fn hash_field(hash: &mut Sha256, bytes: &[u8]) {
     hash.update((bytes.len() as u64).to_be_bytes());
     hash.update(bytes);
 }
@@ -87,31 +87,38 @@ impl Builder {
     /// Creates a builder for `range`, with no records yet.
     pub fn new(range: KeyRange) -> Builder {
         let start = range.start.clone();
-        Builder { range, records: 0, open: Sha256::new(), start, last: Vec::new(), nodes: Vec::new() }
+        Builder {
+            range,
+            records: 0,
+            leaf_hasher: Sha256::new(),
+            leaf_start: start,
+            last_key: Vec::new(),
+            nodes: Vec::new(),
+        }
     }
 
     /// Adds the next record. Keys must not decrease, and a key may occur once per column family.
     pub fn add(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
-        assert!(self.records == 0 || *self.last <= *key, "records come in key order");
-        if *self.last != *key && *key != *self.start && zero_bits(key) >= LOWEST_BITS {
-            self.close(Bytes::copy_from_slice(key));
+        assert!(self.records == 0 || *self.last_key <= *key, "records come in key order");
+        if *self.last_key != *key && *key != *self.leaf_start && key_hash_zeros(key) >= LOWEST_BITS {
+            self.finish_leaf(Bytes::copy_from_slice(key));
         }
-        self.open.update([cf as u8]);
-        field(&mut self.open, key);
-        field(&mut self.open, value);
+        self.leaf_hasher.update([cf as u8]);
+        hash_field(&mut self.leaf_hasher, key);
+        hash_field(&mut self.leaf_hasher, value);
         self.records += 1;
-        self.last.clear();
-        self.last.extend_from_slice(key);
+        self.last_key.clear();
+        self.last_key.extend_from_slice(key);
     }
 
-    fn close(&mut self, next: Bytes) {
-        let hash = std::mem::replace(&mut self.open, Sha256::new()).finalize().into();
-        self.nodes.push(Node { start: std::mem::replace(&mut self.start, next), hash });
+    fn finish_leaf(&mut self, next: Bytes) {
+        let hash = std::mem::replace(&mut self.leaf_hasher, Sha256::new()).finalize().into();
+        self.nodes.push(Node { start: std::mem::replace(&mut self.leaf_start, next), hash });
     }
 
     /// Builds the upper levels and returns the tree.
     pub fn finish(mut self) -> MerkleTree {
-        self.close(Bytes::new());
+        self.finish_leaf(Bytes::new());
         let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
         while let Some(above) = levels.last().filter(|l| l.nodes.len() > 1).and_then(parent_level) {
             levels.push(above);
@@ -128,7 +135,7 @@ impl Builder {
 fn hash_children(children: &[Node]) -> Hash {
     let mut hash = Sha256::new();
     for child in children {
-        field(&mut hash, &child.start);
+        hash_field(&mut hash, &child.start);
         hash.update(child.hash);
     }
     hash.finalize().into()
@@ -143,7 +150,7 @@ fn parent_level(level: &Level) -> Option<Level> {
     let mut nodes: Vec<Node> = Vec::new();
     let mut rest = &level.nodes[..];
     while let Some((first, others)) = rest.split_first() {
-        let count = 1 + others.iter().take_while(|n| zero_bits(&n.start) < bits).count();
+        let count = 1 + others.iter().take_while(|n| key_hash_zeros(&n.start) < bits).count();
         let (children, next) = rest.split_at(count);
         nodes.push(Node { start: first.start.clone(), hash: hash_children(children) });
         rest = next;

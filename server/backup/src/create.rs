@@ -24,7 +24,7 @@ use super::{
     Nodes, Storage,
     encryption::KeyMismatch,
     format::{self, FORMAT, FileEntry, Manifest},
-    nodes::service,
+    nodes::backup_client,
 };
 
 /// The number of key ranges that are exported concurrently.
@@ -64,13 +64,13 @@ struct BackupJob<'a> {
     trigger: Trigger,
     hold: BackupHold,
     /// The id of the previous backup.
-    previous: Option<u64>,
+    previous_id: Option<u64>,
     /// The names of the previous backup's files, by their checksums.
     earlier_files: BTreeMap<Vec<u8>, Option<String>>,
     /// The number in the name of the next new file. `None` if files are named by their checksums.
     next_file: Cell<Option<u64>>,
-    busy: Cell<bool>,
-    written: Cell<u64>,
+    is_cluster_busy: Cell<bool>,
+    bytes_written: Cell<u64>,
 }
 
 /// Backs the cluster up. Returns the manifest and the bytes newly written.
@@ -78,12 +78,13 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
     let needed = Feature::LogicalReplication.since();
     let has_names = nodes.cluster_version().await? >= needed;
     ensure!(has_names || !storage.is_encrypted(), "an encrypted backup needs cluster version {needed}: upgrade first");
-    storage.check_cluster(nodes.cluster).await?;
+    storage.check_cluster(nodes.cluster_id).await?;
     let previous = previous_backup(nodes, storage).await?;
-    let borders = borders(nodes, previous.as_ref()).await?;
+    let borders = file_boundaries(nodes, previous.as_ref()).await?;
     let earlier_files = previous.iter().flat_map(Manifest::all_files);
     let log_end = storage.log_end().await?;
-    let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
+    let begun =
+        nodes.call_with_retry(None, async |node| backup_client(node).begin_backup(BeginBackupRequest {}).await).await?;
     let hold = begun.hold.context("the node has named no snapshot")?;
     // After an unsafe recovery with a late clock, a restore would apply the old timeline's log to this backup.
     ensure!(hold.ts > log_end.0, "the change log in {storage} is ahead of the cluster's clock: try again later");
@@ -92,21 +93,23 @@ pub async fn take(nodes: &Nodes, storage: &Storage, trigger: Trigger) -> anyhow:
         storage,
         trigger,
         hold,
-        previous: previous.as_ref().map(|manifest| manifest.id),
+        previous_id: previous.as_ref().map(|manifest| manifest.id),
         earlier_files: earlier_files.map(|file| (file.sha256.clone(), file.name.clone())).collect(),
         next_file: Cell::new(has_names.then_some(0)),
-        busy: Cell::new(false),
-        written: Cell::new(0),
+        is_cluster_busy: Cell::new(false),
+        bytes_written: Cell::new(0),
     };
     let full_speed = trigger == Trigger::Command { full_speed: true };
     let outcome = tokio::select! {
         taken = job.run(begun, &borders) => taken,
-        never = job.keep_hold() => match never {},
-        never = job.watch_clients(), if !full_speed => match never {},
+        never = job.renew_gc_hold() => match never {},
+        never = job.monitor_sql_load(), if !full_speed => match never {},
     };
     // Ignore a failure: the snapshot's protection from garbage collection expires by itself.
-    let _ = timeout(RENEW_PATIENCE, nodes.call(None, async |node| service(node).end_backup(hold).await)).await;
-    Ok((outcome?, job.written.get()))
+    let _ =
+        timeout(RENEW_PATIENCE, nodes.call_with_retry(None, async |node| backup_client(node).end_backup(hold).await))
+            .await;
+    Ok((outcome?, job.bytes_written.get()))
 }
 
 /// Returns the newest backup in the location, if it is of this cluster and its manifest is intact. Fails if it has
@@ -115,13 +118,13 @@ async fn previous_backup(nodes: &Nodes, storage: &Storage) -> anyhow::Result<Opt
     let Some(id) = storage.ids().await?.pop() else { return Ok(None) };
     match storage.manifest(id).await {
         Err(error) if error.is::<KeyMismatch>() => Err(error),
-        manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster)),
+        manifest => Ok(manifest.ok().filter(|manifest| manifest.cluster == nodes.cluster_id)),
     }
 }
 
 /// Returns the keys at which to divide the backup into files. They are the same as in the `previous` backup, if there
 /// is one, and otherwise the region boundaries.
-async fn borders(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<BTreeSet<Bytes>> {
+async fn file_boundaries(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<BTreeSet<Bytes>> {
     if let Some(previous) = previous {
         return Ok(previous.files.iter().map(|file| file.start.clone().into()).collect());
     }
@@ -139,26 +142,26 @@ async fn borders(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::Result<B
 
 impl BackupJob<'_> {
     async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
-        let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
+        let catalog = self.store_file(&[], begun.catalog.context("the node has sent no catalog")?).await?;
         let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
         let progress = match self.trigger {
             Trigger::Command { .. } => progress::bar("backing up", pieces.len(), "ranges"),
             Trigger::Schedule => ProgressBar::hidden(),
         };
-        let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
+        let exports = stream::iter(pieces).map(|piece| self.export_range(piece)).buffer_unordered(WORKERS);
         let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
         // Renew the snapshot's protection from garbage collection one last time. If this succeeds, the protection has
         // never lapsed, so GC cannot have removed rows during the export.
-        self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
-        if let Some(id) = self.previous {
+        self.nodes.call_with_retry(None, async |node| backup_client(node).renew_backup(self.hold).await).await?;
+        if let Some(id) = self.previous_id {
             let message = "a schedule has deleted the previous backup, whose files this one shares: take it again";
             ensure!(self.storage.ids().await?.contains(&id), message);
         }
         let manifest = Manifest {
             format: FORMAT,
             id: self.hold.ts,
-            cluster: self.nodes.cluster,
+            cluster: self.nodes.cluster_id,
             next_id: begun.next_id,
             catalog,
             files,
@@ -169,17 +172,20 @@ impl BackupJob<'_> {
         Ok(manifest)
     }
 
-    async fn export(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
+    async fn export_range(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
         let mut files = Vec::new();
         while !range.start.is_empty() {
             let (leader, began) = (self.nodes.leader_of(&range.start).await?, SystemClock.now());
             let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
-            let exported = self.nodes.call(leader, async |node| service(node).export(request.clone()).await).await?;
+            let exported = self
+                .nodes
+                .call_with_retry(leader, async |node| backup_client(node).export(request.clone()).await)
+                .await?;
             let (file, work) = (exported.file.context("the node has sent no file")?, SystemClock.now().since(began));
             if file.rows > 0 {
-                files.push(self.store(&range.start, file).await?);
+                files.push(self.store_file(&range.start, file).await?);
             }
-            if self.busy.get() {
+            if self.is_cluster_busy.get() {
                 SystemClock.sleep(work.min(WORK_MAX) * REST_FACTOR).await;
             }
             range.start = exported.resume_key;
@@ -187,7 +193,7 @@ impl BackupJob<'_> {
         Ok(files)
     }
 
-    async fn store(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
+    async fn store_file(&self, start: &[u8], file: BackupFile) -> anyhow::Result<FileEntry> {
         let mut entry = FileEntry::of(start, &file, None);
         entry.name = match self.earlier_files.get(&entry.sha256) {
             Some(name) => name.clone(),
@@ -197,15 +203,15 @@ impl BackupJob<'_> {
             }),
         };
         let written = self.storage.put_file(&entry, file.content).await?;
-        self.written.update(|before| before + written);
+        self.bytes_written.update(|before| before + written);
         Ok(entry)
     }
 
     /// Keeps renewing the backup snapshot's protection from garbage collection. It renews on every node, so that the
     /// protection survives the failure of any one.
-    async fn keep_hold(&self) -> Infallible {
+    async fn renew_gc_hold(&self) -> Infallible {
         loop {
-            for mut node in self.nodes.each() {
+            for mut node in self.nodes.clients() {
                 // A failed renewal is harmless here. Only the last renewal has to succeed, which `run` makes just
                 // before it writes the manifest.
                 let _ = timeout(RENEW_PATIENCE, node.renew_backup(self.hold)).await;
@@ -214,10 +220,10 @@ impl BackupJob<'_> {
         }
     }
 
-    async fn watch_clients(&self) -> Infallible {
+    async fn monitor_sql_load(&self) -> Infallible {
         let mut before = Vec::new();
         loop {
-            let counts = join_all(self.nodes.each().map(|mut node| async move {
+            let counts = join_all(self.nodes.clients().map(|mut node| async move {
                 Some(
                     timeout(LOOK_EVERY, node.activity(ActivityRequest {}))
                         .await
@@ -231,7 +237,7 @@ impl BackupJob<'_> {
             let is_busy = |(now, before): (&Option<u64>, &Option<u64>)| {
                 now.zip(*before).is_some_and(|(now, before)| now >= before + BUSY_STATEMENTS)
             };
-            self.busy.set(counts.iter().zip(&before).any(is_busy));
+            self.is_cluster_busy.set(counts.iter().zip(&before).any(is_busy));
             before = counts;
             SystemClock.sleep(LOOK_EVERY).await;
         }

@@ -19,7 +19,7 @@ use proto::{
 };
 use tonic::{Code, Status};
 
-use super::{Nodes, RestorePoint, format, nodes::service};
+use super::{Nodes, RestorePoint, format, nodes::backup_client};
 
 /// The outcome of [`restore_database`].
 #[derive(Debug)]
@@ -53,7 +53,7 @@ async fn send_ranges(
     Ok(())
 }
 
-fn explain(status: Status, new_name: &str) -> anyhow::Error {
+fn restore_error(status: Status, new_name: &str) -> anyhow::Error {
     match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument => anyhow!("{}", status.message()),
         _ => anyhow!(
@@ -72,15 +72,15 @@ pub async fn restore_database(
     database: &str,
     new_name: &str,
 ) -> anyhow::Result<RestoredDatabase> {
-    let opening = nodes.call(None, async |node| {
+    let opening = nodes.call_with_retry(None, async |node| {
         let (requests, receiver) = channel(0);
-        let response = service(node).restore_database(receiver).await;
+        let response = backup_client(node).restore_database(receiver).await;
         response.map(|response| response.map(|responses| (requests, responses)))
     });
     let (mut requests, mut responses) = opening.await?;
     send(&mut requests, Step::Names(Names { database: database.to_owned(), new_name: new_name.to_owned() })).await;
     loop {
-        let response = responses.message().await.map_err(|status| explain(status, new_name))?;
+        let response = responses.message().await.map_err(|status| restore_error(status, new_name))?;
         match response
             .and_then(|response| response.step)
             .context("the node has ended the restore without an outcome")?

@@ -55,11 +55,11 @@ impl EncryptionKey {
     }
 
     /// Returns a fingerprint, by which a wrong key is told from a damaged file.
-    fn id(&self) -> Vec<u8> {
+    fn fingerprint(&self) -> Vec<u8> {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"key id").as_ref()[..ID_BYTES].to_vec()
     }
 
-    fn for_file(&self, salt: &[u8]) -> anyhow::Result<LessSafeKey> {
+    fn derive_file_key(&self, salt: &[u8]) -> anyhow::Result<LessSafeKey> {
         let (secret, purpose) = (Salt::new(HKDF_SHA256, salt).extract(&self.0), [&MAGIC[..]]);
         let derived = secret.expand(&purpose, &AES_256_GCM).map_err(|_| anyhow!("no key can be derived"))?;
         Ok(LessSafeKey::new(UnboundKey::from(derived)))
@@ -76,8 +76,11 @@ pub(crate) fn seal(key: Option<&EncryptionKey>, path: &str, content: Bytes) -> a
     let mut salt = [0; SALT_BYTES];
     SystemRandom::new().fill(&mut salt).map_err(|_| anyhow!("the system gives no random bytes"))?;
     let mut file = Vec::with_capacity(content.len() + OVERHEAD_BYTES as usize);
-    [&MAGIC[..], &key.id()[..], &salt[..], &content[..]].into_iter().for_each(|part| file.extend_from_slice(part));
-    let tag = key.for_file(&salt)?.seal_in_place_separate_tag(nonce(), Aad::from(path), &mut file[HEADER_BYTES..]);
+    [&MAGIC[..], &key.fingerprint()[..], &salt[..], &content[..]]
+        .into_iter()
+        .for_each(|part| file.extend_from_slice(part));
+    let tag =
+        key.derive_file_key(&salt)?.seal_in_place_separate_tag(nonce(), Aad::from(path), &mut file[HEADER_BYTES..]);
     file.extend_from_slice(tag.map_err(|_| anyhow!("{path} cannot be encrypted"))?.as_ref());
     Ok(file.into())
 }
@@ -93,12 +96,12 @@ pub(crate) fn open(key: Option<&EncryptionKey>, path: &str, file: Bytes) -> anyh
     let damaged = || anyhow!("{path} is damaged: it cannot be decrypted");
     let (header, sealed) = file.split_at_checked(HEADER_BYTES).ok_or_else(damaged)?;
     let (id, salt) = header[MAGIC.len()..].split_at(ID_BYTES);
-    if id != key.id().as_slice() {
+    if id != key.fingerprint().as_slice() {
         return Err(KeyMismatch::Different(path.to_owned()).into());
     }
     let mut content = sealed.to_vec();
     let length =
-        key.for_file(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
+        key.derive_file_key(salt)?.open_in_place(nonce(), Aad::from(path), &mut content).map_err(|_| damaged())?.len();
     content.truncate(length);
     Ok(content.into())
 }

@@ -37,7 +37,7 @@ pub(crate) const FILES: &str = "files";
 pub(crate) const LOG: &str = "log";
 /// The folder of the change log's data files.
 pub(crate) const CHANGES: &str = "changes";
-/// The path of the [`Reservation`].
+/// The path of the [`LocationReservation`].
 pub(crate) const RESERVATION: &str = "schedule.json";
 
 /// The version of the backup format, which covers the manifest and the data files.
@@ -75,7 +75,7 @@ pub struct Manifest {
 
 /// The manifest of a segment of the change log. Its files hold all changes after `since`, up to and including `until`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Segment {
+pub(crate) struct SegmentManifest {
     pub format: u32,
     pub cluster: u64,
     pub since: u64,
@@ -89,7 +89,7 @@ pub(crate) struct Segment {
 
 /// Marks a location as that of one cluster's schedule.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Reservation {
+pub(crate) struct LocationReservation {
     pub format: u32,
     pub cluster: u64,
 }
@@ -187,7 +187,7 @@ pub(crate) fn segment_path(span: Span) -> String {
 /// Returns the span of the segment whose manifest has this path.
 pub(crate) fn segment_span(path: &str) -> Option<Span> {
     let until = path.split_once('-')?.1.strip_suffix(".json")?.parse().ok()?;
-    Some(Span { since: origin(path)?, until: Timestamp(until) })
+    Some(Span { since: file_timestamp(path)?, until: Timestamp(until) })
 }
 
 /// Returns the path of a data file of the segment that the term `term` begins after `since`.
@@ -196,7 +196,7 @@ pub(crate) fn changes_path(since: Timestamp, term: u64, number: usize) -> String
 }
 
 /// Returns the timestamp in the name of a data file: the id of the backup that wrote it, or its segment's start.
-pub(crate) fn origin(path: &str) -> Option<Timestamp> {
+pub(crate) fn file_timestamp(path: &str) -> Option<Timestamp> {
     path.split_once('/')?.1.split_once('-')?.0.parse().ok().map(Timestamp)
 }
 
@@ -271,7 +271,7 @@ mod tests {
         let span = Span { since: Timestamp(7), until: Timestamp(u64::MAX) };
         assert_eq!((manifest_id(&manifest_path(7)), segment_span(&segment_path(span))), (Some(7), Some(span)));
         let paths = [file_path(7, 1), changes_path(span.since, 9, 1), "files/0123.zst".to_owned()];
-        assert_eq!(paths.map(|path| origin(&path)), [Some(span.since), Some(span.since), None]);
+        assert_eq!(paths.map(|path| file_timestamp(&path)), [Some(span.since), Some(span.since), None]);
         assert_eq!(time_text(rounded_up(Timestamp::new(1_000, 1))), "1970-01-01T00:00:01.001Z");
     }
 

@@ -10,7 +10,7 @@ use proto::{Timestamp, wire::LoggedChange};
 
 use super::{
     Storage,
-    format::{self, FORMAT, FileEntry, Segment},
+    format::{self, FORMAT, FileEntry, SegmentManifest},
 };
 use crate::cluster::{BackupTerm, ChangeLog};
 
@@ -61,7 +61,7 @@ impl OpenSegment<'_> {
 pub(crate) struct LogWriter<'a> {
     gateway: &'a Gateway,
     term: &'a BackupTerm,
-    cluster: u64,
+    cluster_id: u64,
     source: ChangeLog,
     segment: OpenSegment<'a>,
 }
@@ -78,7 +78,7 @@ impl<'a> LogWriter<'a> {
         let source = ChangeLog::open(gateway.config().client.clone(), since).await?;
         let (files, buffer) = (Vec::new(), Vec::new());
         let segment = OpenSegment { storage, term: term.number(), since, files, buffer, buffered_changes: 0 };
-        Ok(LogWriter { gateway, term, cluster, source, segment })
+        Ok(LogWriter { gateway, term, cluster_id: cluster, source, segment })
     }
 
     /// Reads the changes up to now, and ends the segment if it is as long as the schedule's log interval.
@@ -94,9 +94,9 @@ impl<'a> LogWriter<'a> {
         let (since, until, pd) = (self.segment.since, self.source.position(), &self.gateway.config().pd);
         // The feed does not notice that a dropped table was deleted. This call does, before the manifest is written.
         self.term.keep_changes(since).await?;
-        let manifest = Segment {
+        let manifest = SegmentManifest {
             format: FORMAT,
-            cluster: self.cluster,
+            cluster: self.cluster_id,
             since: since.0,
             until: until.0,
             next_id: pd.alloc_ids(1).await?,

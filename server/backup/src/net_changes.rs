@@ -103,7 +103,7 @@ pub(crate) struct NetChanges(RecordStore);
 
 impl NetChanges {
     /// Returns the index of the first change at or after `key`.
-    fn position(&mut self, key: &[u8]) -> anyhow::Result<usize> {
+    fn lower_bound(&mut self, key: &[u8]) -> anyhow::Result<usize> {
         let (mut low, mut high) = (0, self.0.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -124,7 +124,7 @@ impl NetChanges {
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> anyhow::Result<Option<Bytes>> {
         let mut rows = base.rows().take_while(|(key, _)| range.contains(key)).peekable();
-        let mut index = self.position(&range.start)?;
+        let mut index = self.lower_bound(&range.start)?;
         loop {
             let change = change_at(&mut self.0, index)?.filter(|change| range.contains(&change.key));
             let is_before = |key: &[u8]| change.as_ref().is_none_or(|change| *key < change.key[..]);

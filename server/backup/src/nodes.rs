@@ -32,20 +32,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 struct Node {
     /// The node's store id, or 0 for the node given by `--endpoint`.
-    store: u64,
+    store_id: u64,
     channel: Channel,
     /// The number of calls to this node that have failed since its last successful one.
-    failures: AtomicU32,
+    consecutive_failures: AtomicU32,
 }
 
 /// Connections to all nodes.
 pub struct Nodes {
     /// The cluster's id.
-    pub(crate) cluster: u64,
-    all: Vec<Node>,
+    pub(crate) cluster_id: u64,
+    nodes: Vec<Node>,
 }
 
-pub(crate) fn service(channel: Channel) -> BackupClient<Channel> {
+pub(crate) fn backup_client(channel: Channel) -> BackupClient<Channel> {
     BackupClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
@@ -60,50 +60,59 @@ impl Nodes {
             .filter(|store| store.state() != StoreState::Removed);
         let addresses = [(0, endpoint)].into_iter().chain(stores.map(|store| (store.id, store.address.as_str())));
         let node = |(store, address): (u64, &str)| {
-            Ok(Node { store, channel: channels.to(&address.into())?, failures: AtomicU32::new(0) })
+            Ok(Node {
+                store_id: store,
+                channel: channels.to(&address.into())?,
+                consecutive_failures: AtomicU32::new(0),
+            })
         };
-        Ok(Nodes { cluster: status.cluster_id, all: addresses.map(node).collect::<anyhow::Result<_>>()? })
+        Ok(Nodes { cluster_id: status.cluster_id, nodes: addresses.map(node).collect::<anyhow::Result<_>>()? })
     }
 
     /// Replaces the cluster's backup schedule, or removes it.
     pub async fn set_schedule(&self, schedule: Option<BackupSchedule>) -> anyhow::Result<()> {
         let request = SetBackupScheduleRequest { schedule };
-        self.call(None, async |node| service(node).set_backup_schedule(request.clone()).await).await.map(drop)
+        self.call_with_retry(None, async |node| backup_client(node).set_backup_schedule(request.clone()).await)
+            .await
+            .map(drop)
     }
 
     /// Returns the cluster's backup schedule with its progress, if it has one.
     pub async fn schedule(&self) -> anyhow::Result<Option<BackupScheduleState>> {
         let request = GetBackupScheduleRequest {};
-        Ok(self.call(None, async |node| service(node).get_backup_schedule(request).await).await?.state)
+        Ok(self.call_with_retry(None, async |node| backup_client(node).get_backup_schedule(request).await).await?.state)
     }
 
     /// Asks PD for the active cluster version.
     pub async fn cluster_version(&self) -> anyhow::Result<u32> {
         let request = proto::wire::ClusterStatusRequest {};
-        let status = self.call(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
+        let status =
+            self.call_with_retry(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
         Ok(proto::wire::ClusterVersion::or_first(status.version).active)
     }
 
     /// Returns a Backup client for every node. The node that the user named as the endpoint may appear twice.
-    pub(crate) fn each(&self) -> impl Iterator<Item = BackupClient<Channel>> {
-        self.all.iter().map(|node| service(node.channel.clone()))
+    pub(crate) fn clients(&self) -> impl Iterator<Item = BackupClient<Channel>> {
+        self.nodes.iter().map(|node| backup_client(node.channel.clone()))
     }
 
     /// Retries `call` until a node succeeds or fails permanently. Each attempt goes to the node with the fewest recent
     /// failures. On a tie, the node with the store id `near` is preferred.
-    pub(crate) async fn call<T>(
+    pub(crate) async fn call_with_retry<T>(
         &self,
         near: Option<u64>,
         call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> anyhow::Result<T> {
         let deadline = SystemClock.now() + PATIENCE;
         loop {
-            let best =
-                self.all.iter().min_by_key(|node| (node.failures.load(Ordering::Relaxed), Some(node.store) != near));
+            let best = self
+                .nodes
+                .iter()
+                .min_by_key(|node| (node.consecutive_failures.load(Ordering::Relaxed), Some(node.store_id) != near));
             let node = best.expect("the endpoint is there");
             let status = match tokio::time::timeout(PATIENCE, call(node.channel.clone())).await {
                 Ok(Ok(response)) => {
-                    node.failures.store(0, Ordering::Relaxed);
+                    node.consecutive_failures.store(0, Ordering::Relaxed);
                     return Ok(response.into_inner());
                 }
                 Ok(Err(status)) => status,
@@ -123,7 +132,7 @@ impl Nodes {
             if SystemClock.now() >= deadline {
                 bail!("the cluster has not served for {} s: {}", PATIENCE.as_secs(), reason(&status));
             }
-            node.failures.fetch_add(1, Ordering::Relaxed);
+            node.consecutive_failures.fetch_add(1, Ordering::Relaxed);
             SystemClock.sleep(PAUSE).await;
         }
     }
@@ -132,7 +141,10 @@ impl Nodes {
     /// response.
     pub(crate) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
         let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
-        Ok(self.call(None, async |node| AdminClient::new(node).list_regions(request.clone()).await).await?.regions)
+        Ok(self
+            .call_with_retry(None, async |node| AdminClient::new(node).list_regions(request.clone()).await)
+            .await?
+            .regions)
     }
 
     /// The store that leads the region of a key.

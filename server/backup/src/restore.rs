@@ -12,7 +12,7 @@ use super::{
     format::{
         FileEntry, {self},
     },
-    nodes::service,
+    nodes::backup_client,
 };
 
 /// The number of runs that are loaded concurrently.
@@ -29,9 +29,13 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
         anyhow::Ok(RestoreRequest { ts, content: on_thread(move || format::pack(&run)).await?.content })
     };
     let catalog = request(point.catalog().clone()).await?;
-    for borders in [&[][..]].into_iter().chain(borders(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
+    for borders in [&[][..]].into_iter().chain(split_keys(&point.plan().manifest.files).chunks(BORDERS_AT_ONCE)) {
         let request = BeginRestoreRequest { ts, next_id: point.next_id(), borders: borders.to_vec() };
-        if nodes.call(None, async |node| service(node).begin_restore(request.clone()).await).await?.finished {
+        if nodes
+            .call_with_retry(None, async |node| backup_client(node).begin_restore(request.clone()).await)
+            .await?
+            .finished
+        {
             return Ok(false);
         }
     }
@@ -39,7 +43,7 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
     let load = async |run: SortedRun| {
         let (leader, bytes) = (nodes.leader_of(run.first_key().unwrap_or_default()).await?, run.bytes().len());
         let rows = request(run).await?;
-        nodes.call(leader, async |node| service(node).restore_rows(rows.clone()).await).await?;
+        nodes.call_with_retry(leader, async |node| backup_client(node).restore_rows(rows.clone()).await).await?;
         progress.inc(bytes as u64);
         progress.set_message(format!("{} MiB", progress.position() >> 20));
         anyhow::Ok(())
@@ -47,11 +51,11 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
     // A node accepts a run only if it lies within one of the data ranges.
     let runs = stream::iter(crate::cluster::data_ranges()).flat_map(|range| point.runs(vec![range]));
     runs.map_ok(load).try_buffer_unordered(WORKERS).try_collect::<()>().await?;
-    nodes.call(None, async |node| service(node).restore_catalog(catalog.clone()).await).await?;
+    nodes.call_with_retry(None, async |node| backup_client(node).restore_catalog(catalog.clone()).await).await?;
     Ok(true)
 }
 
-fn borders(files: &[FileEntry]) -> Vec<Bytes> {
+fn split_keys(files: &[FileEntry]) -> Vec<Bytes> {
     let (mut borders, mut bytes) = (Vec::new(), 0u64);
     for file in files {
         if bytes >= REGION_BYTES {

@@ -45,17 +45,17 @@ pub struct RestorePlan {
 
 /// What a restored cluster must allow for.
 #[derive(Clone, Copy)]
-struct Requirements {
+struct ClusterRequirements {
     next_id: u64,
     cluster_version: u32,
 }
 
 /// Describes the times that a location can restore, for an error message.
-fn restorable(backups: &[Timestamp], segments: &[Span]) -> String {
-    let log = timeline::continuous(segments.to_vec());
+fn describe_restorable_times(backups: &[Timestamp], segments: &[Span]) -> String {
+    let log = timeline::merge_spans(segments.to_vec());
     let mut windows = BTreeMap::new();
     for backup in backups {
-        windows.entry(timeline::reach(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
+        windows.entry(timeline::latest_restorable_ts(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
     }
     let text = |(until, from): (Timestamp, Timestamp)| match until == from {
         true => format!("the backup of {}", time_text(from)),
@@ -72,11 +72,15 @@ impl RestorePlan {
     pub async fn choose(storage: &Storage, id: Option<u64>, ts: Option<Timestamp>) -> anyhow::Result<Self> {
         let backups = Vec::from_iter(storage.ids().await?.into_iter().map(Timestamp));
         let newest = *backups.last().with_context(|| format!("there is no backup in {storage}"))?;
-        let segments = storage.segments().await?;
+        let segments = storage.list_segments().await?;
         let latest = segments.iter().map(|segment| segment.until).fold(newest, Timestamp::max);
         let ts = ts.or(id.map(Timestamp)).unwrap_or(latest);
         let refusal = |reason: String| {
-            anyhow!("{} cannot be restored: {reason}\n{}", time_text(ts), restorable(&backups, &segments))
+            anyhow!(
+                "{} cannot be restored: {reason}\n{}",
+                time_text(ts),
+                describe_restorable_times(&backups, &segments)
+            )
         };
         let id = id.or(backups.iter().rfind(|backup| **backup <= ts).map(|backup| backup.0));
         let manifest = storage.manifest(id.ok_or_else(|| refusal("the oldest backup is younger".to_owned()))?).await?;
@@ -84,15 +88,16 @@ impl RestorePlan {
         if since > ts {
             return Err(refusal(format!("backup {} is younger", manifest.id)));
         }
-        let chosen = timeline::cover(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
-            CoverageError::End(end) => refusal(format!("no change log follows {}", time_text(end))),
-            CoverageError::Gap(gap) => refusal(format!(
-                "the change log has a gap from {} to {}; {} is missing",
-                time_text(gap.since),
-                time_text(gap.until),
-                format::segment_path(gap)
-            )),
-        })?;
+        let chosen =
+            timeline::covering_segments(&segments, Span { since, until: ts }).map_err(|shortfall| match shortfall {
+                CoverageError::End(end) => refusal(format!("no change log follows {}", time_text(end))),
+                CoverageError::Gap(gap) => refusal(format!(
+                    "the change log has a gap from {} to {}; {} is missing",
+                    time_text(gap.since),
+                    time_text(gap.until),
+                    format::segment_path(gap)
+                )),
+            })?;
         Ok(RestorePlan { manifest, ts, segments: chosen })
     }
 
@@ -106,11 +111,12 @@ impl RestorePlan {
         &self,
         storage: &Storage,
         mut sink: impl FnMut(LoggedChange) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Requirements> {
+    ) -> anyhow::Result<ClusterRequirements> {
         let Manifest { id, cluster, next_id, cluster_version, .. } = self.manifest;
-        let mut needs = Requirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
+        let mut needs = ClusterRequirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
         let (mut faults, mut log_files) = (Vec::new(), Vec::new());
-        let mut segments = stream::iter(&self.segments).map(|span| storage.segment(*span)).buffered(MANIFESTS_AT_ONCE);
+        let mut segments =
+            stream::iter(&self.segments).map(|span| storage.read_segment(*span)).buffered(MANIFESTS_AT_ONCE);
         while let Some(segment) = segments.next().await {
             match segment {
                 Ok(segment) if segment.cluster != cluster => bail!("backup {id} and the log are of different clusters"),
@@ -124,12 +130,12 @@ impl RestorePlan {
         }
         let progress = progress::bar("verifying", self.manifest.all_files().count() + log_files.len(), "files");
         let mut runs =
-            stream::iter(self.manifest.all_files()).map(|entry| rows(storage, entry)).buffered(FILES_AT_ONCE);
+            stream::iter(self.manifest.all_files()).map(|entry| read_rows(storage, entry)).buffered(FILES_AT_ONCE);
         while let Some(run) = runs.next().await {
             faults.extend(run.err());
             progress.inc(1);
         }
-        let mut pages = stream::iter(&log_files).map(|entry| changes(storage, entry)).buffered(FILES_AT_ONCE);
+        let mut pages = stream::iter(&log_files).map(|entry| read_changes(storage, entry)).buffered(FILES_AT_ONCE);
         while let Some(page) = pages.next().await {
             let is_wanted = |change: &LoggedChange| id < change.commit_ts && change.commit_ts <= self.ts.0;
             match page {
@@ -150,16 +156,16 @@ impl RestorePlan {
 }
 
 /// Reads a file of a backup, and checks its checksum, its order and its number of rows.
-async fn rows(storage: &Storage, entry: &FileEntry) -> anyhow::Result<SortedRun> {
-    let content = storage.file(entry).await?;
+async fn read_rows(storage: &Storage, entry: &FileEntry) -> anyhow::Result<SortedRun> {
+    let content = storage.read_file(entry).await?;
     let run = on_thread(move || format::unpack(&content)).await.with_context(|| entry.path())?;
     ensure!(run.rows().count() as u64 == entry.rows, "{} has not the rows that the manifest says", entry.path());
     Ok(run)
 }
 
 /// Reads a file of the change log, and checks its checksum and its number of changes.
-async fn changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<LoggedChange>> {
-    let content = storage.file(entry).await?;
+async fn read_changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<LoggedChange>> {
+    let content = storage.read_file(entry).await?;
     let all = on_thread(move || format::unpack_changes(&content)).await.with_context(|| entry.path())?;
     ensure!(all.len() as u64 == entry.rows, "{} has not the changes that the manifest says", entry.path());
     Ok(all)
@@ -169,9 +175,9 @@ async fn changes(storage: &Storage, entry: &FileEntry) -> anyhow::Result<Vec<Log
 pub struct RestorePoint<'a> {
     storage: &'a Storage,
     plan: &'a RestorePlan,
-    needs: Requirements,
+    requirements: ClusterRequirements,
     catalog: SortedRun,
-    live: LiveKeys,
+    live_keys: LiveKeys,
     changes: RefCell<NetChanges>,
 }
 
@@ -181,7 +187,7 @@ impl<'a> RestorePoint<'a> {
         let mut sorter = ChangeSorter::new(SpillSpace::new(SORT_BYTES, None), SORT_BYTES);
         let needs = plan.read_all(storage, |change| sorter.push(&change)).await?;
         let mut changes = sorter.finish()?;
-        let (mut base, mut records) = (rows(storage, &plan.manifest.catalog).await?, SortedRunBuilder::default());
+        let (mut base, mut records) = (read_rows(storage, &plan.manifest.catalog).await?, SortedRunBuilder::default());
         for range in catalog_ranges() {
             skip_to(&mut base, &range.start);
             changes.apply(&base, &range, |key, value| {
@@ -191,7 +197,14 @@ impl<'a> RestorePoint<'a> {
         }
         let catalog = permanent_catalog(records.sort()?.rows())?;
         let live = LiveKeys::of(&catalog)?;
-        Ok(RestorePoint { storage, plan, needs, catalog, live, changes: RefCell::new(changes) })
+        Ok(RestorePoint {
+            storage,
+            plan,
+            requirements: needs,
+            catalog,
+            live_keys: live,
+            changes: RefCell::new(changes),
+        })
     }
 
     /// Returns the files that the state is computed from, and its time.
@@ -201,12 +214,12 @@ impl<'a> RestorePoint<'a> {
 
     /// Returns a value above all ids that PD had allocated.
     pub fn next_id(&self) -> u64 {
-        self.needs.next_id
+        self.requirements.next_id
     }
 
     /// Returns the cluster version whose formats the keys and values may use.
     pub fn cluster_version(&self) -> u32 {
-        self.needs.cluster_version
+        self.requirements.cluster_version
     }
 
     /// Returns the rows of the catalog's key ranges, without temporary objects.
@@ -219,7 +232,8 @@ impl<'a> RestorePoint<'a> {
         let files = self.plan.manifest.files.iter().map(|file| Bytes::copy_from_slice(&file.start));
         let borders = BTreeSet::from_iter(catalog_ranges().flat_map(|range| [range.start, range.end]).chain(files));
         let pieces = ranges.into_iter().flat_map(|range| range.cut_at(&borders)).collect();
-        let reader = RunReader { point: self, pieces, file: None, rest: SortedRun::default() };
+        let reader =
+            RunReader { point: self, remaining_ranges: pieces, file_index: None, remaining_rows: SortedRun::default() };
         stream::try_unfold(reader, |mut reader| async move {
             let run = reader.next().await?;
             anyhow::Ok(run.map(|run| (run, reader)))
@@ -239,11 +253,11 @@ fn skip_to(run: &mut SortedRun, start: &[u8]) {
 struct RunReader<'a> {
     point: &'a RestorePoint<'a>,
     /// The ranges that are left. Each lies within the catalog, or within the range of one file of the backup.
-    pieces: VecDeque<KeyRange>,
+    remaining_ranges: VecDeque<KeyRange>,
     /// The index of the backup's file that was read last.
-    file: Option<usize>,
+    file_index: Option<usize>,
     /// The rows of that file that are left.
-    rest: SortedRun,
+    remaining_rows: SortedRun,
 }
 
 impl RunReader<'_> {
@@ -251,7 +265,7 @@ impl RunReader<'_> {
         let (point, catalog) = (self.point, Vec::from_iter(catalog_ranges()));
         let mut run = SortedRunBuilder::default();
         while run.bytes() < RUN_BYTES
-            && let Some(piece) = self.pieces.pop_front()
+            && let Some(piece) = self.remaining_ranges.pop_front()
         {
             if catalog.iter().any(|range| range.contains(&piece.start)) {
                 let records = point.catalog.rows().filter(|(key, _)| piece.contains(key));
@@ -260,19 +274,19 @@ impl RunReader<'_> {
             }
             let files = &point.plan.manifest.files;
             let file = files.partition_point(|file| file.start[..] <= piece.start[..]).checked_sub(1);
-            if let Some(index) = file.filter(|_| file != self.file) {
-                (self.file, self.rest) = (file, rows(point.storage, &files[index]).await?);
+            if let Some(index) = file.filter(|_| file != self.file_index) {
+                (self.file_index, self.remaining_rows) = (file, read_rows(point.storage, &files[index]).await?);
             }
-            skip_to(&mut self.rest, &piece.start);
-            let refused = point.changes.borrow_mut().apply(&self.rest, &piece, |key, value| {
+            skip_to(&mut self.remaining_rows, &piece.start);
+            let refused = point.changes.borrow_mut().apply(&self.remaining_rows, &piece, |key, value| {
                 let has_room = run.bytes() < RUN_BYTES;
-                if has_room && point.live.contains(key) {
+                if has_room && point.live_keys.contains(key) {
                     run.push(key, value);
                 }
                 has_room
             })?;
             if let Some(start) = refused {
-                self.pieces.push_front(KeyRange::new(start, piece.end));
+                self.remaining_ranges.push_front(KeyRange::new(start, piece.end));
             }
         }
         Ok(if run.is_empty() { None } else { Some(run.sort()?) })

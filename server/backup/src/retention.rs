@@ -22,7 +22,7 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
             scheduled.push(Timestamp(*id));
         }
     }
-    let Some(oldest) = timeline::oldest_needed(&scheduled, horizon) else { return Ok(()) };
+    let Some(oldest) = timeline::oldest_needed_backup(&scheduled, horizon) else { return Ok(()) };
     let (expired, retained): (Vec<u64>, Vec<u64>) =
         ids.into_iter().partition(|id| *id < oldest.0 && scheduled.binary_search(&Timestamp(*id)).is_ok());
     let mut used = BTreeSet::new();
@@ -32,14 +32,14 @@ pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Resu
 
     // Manifests go before their files, so that whatever is listed can be restored.
     let (old_log, kept_log): (Vec<Span>, Vec<Span>) =
-        storage.segments().await?.into_iter().partition(|segment| segment.until < oldest);
+        storage.list_segments().await?.into_iter().partition(|segment| segment.until < oldest);
     storage.delete(expired.into_iter().map(format::manifest_path).collect()).await?;
     storage.delete(old_log.into_iter().map(format::segment_path).collect()).await?;
 
     let log_start = kept_log.first().map_or(Timestamp::ZERO, |segment| segment.since.min(oldest));
     for (folder, start) in [(format::FILES, oldest), (format::CHANGES, log_start)] {
-        let mut paths = storage.paths(folder).await?;
-        paths.retain(|path| format::origin(path).is_some_and(|origin| origin < start) && !used.contains(path));
+        let mut paths = storage.list_paths(folder).await?;
+        paths.retain(|path| format::file_timestamp(path).is_some_and(|origin| origin < start) && !used.contains(path));
         storage.delete(paths).await?;
     }
     Ok(())

@@ -116,42 +116,42 @@ impl Scheduler {
             match crate::cluster::claim_backup_schedule(&gateway).await {
                 Ok(ScheduleClaim::NoSchedule) => version_without_schedule = version,
                 Ok(ScheduleClaim::OwnedElsewhere) => {}
-                Ok(ScheduleClaim::Granted(term)) => self.serve(&gateway, &term).await,
+                Ok(ScheduleClaim::Granted(term)) => self.serve_term(&gateway, &term).await,
                 Err(error) => tracing::debug!(%error, "the backup schedule was not claimed"),
             }
         }
     }
 
     /// Carries out the schedule until the term ends.
-    async fn serve(&self, gateway: &Gateway, term: &BackupTerm) {
+    async fn serve_term(&self, gateway: &Gateway, term: &BackupTerm) {
         tracing::info!(location = term.schedule().location, "this node carries out the backup schedule");
         let error = tokio::select! {
-            outcome = AssertUnwindSafe(self.work(gateway, term)).catch_unwind() => match outcome {
+            outcome = AssertUnwindSafe(self.run_backups_and_log(gateway, term)).catch_unwind() => match outcome {
                 Ok(Err(error)) => error,
                 Err(panic) => anyhow::anyhow!("internal error: {}", panic_message(&*panic)),
             },
-            () = superseded(term) => return,
+            () = wait_until_superseded(term) => return,
         };
-        if is_gap(&error) {
+        if is_log_gap_error(&error) {
             tracing::error!(%error, "the change log has a gap: its next changes are gone");
             // If this fails, the next term meets the same error.
             let _ = term.record_gap().await;
             return;
         }
-        let message = self.describe(&error);
+        let message = self.format_error(&error);
         tracing::warn!(error = message, "this node gives the backup schedule up");
         // If this fails, the node claims the schedule again or loses its lease.
         let _ = term.update(|state| (state.owner, state.log_error) = (0, message.clone())).await;
         SystemClock.sleep(RESIGN_PAUSE).await;
     }
 
-    fn describe(&self, error: &anyhow::Error) -> String {
+    fn format_error(&self, error: &anyhow::Error) -> String {
         format!("node {}: {error:#}", self.address)
     }
 
-    async fn work(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
+    async fn run_backups_and_log(&self, gateway: &Gateway, term: &BackupTerm) -> anyhow::Result<Infallible> {
         let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
-        let cluster = self.nodes(&channels).await?.cluster;
+        let cluster = self.discover_nodes(&channels).await?.cluster_id;
         let storage = open_location(term.schedule(), false)?.for_schedule(cluster).await?;
         let since = match term.log_position().await? {
             Some(position) => position,
@@ -167,7 +167,7 @@ impl Scheduler {
         }
     }
 
-    async fn nodes(&self, channels: &Channels) -> anyhow::Result<Nodes> {
+    async fn discover_nodes(&self, channels: &Channels) -> anyhow::Result<Nodes> {
         let mut admin = AdminClient::new(channels.to(&self.address.as_str().into())?);
         let status = admin.cluster_status(ClusterStatusRequest {}).await.map_err(tools::remote::describe_status)?;
         Nodes::new(channels, &self.address, status.get_ref())
@@ -181,7 +181,7 @@ impl Scheduler {
         loop {
             match log.step().await {
                 Ok(()) => location_has_failed = false,
-                Err(error) if is_gap(&error) => return error,
+                Err(error) if is_log_gap_error(&error) => return error,
                 // The end of the term is no failure. `serve` notices it, and drops this future.
                 Err(_) if !term.is_current().await.unwrap_or(true) => std::future::pending().await,
                 Err(error) => {
@@ -189,7 +189,7 @@ impl Scheduler {
                     if is_of_location && std::mem::replace(&mut location_has_failed, true) {
                         return error.context(format!("the change log cannot be written to {storage}"));
                     }
-                    let message = self.describe(&error);
+                    let message = self.format_error(&error);
                     tracing::warn!(error = message, "the change log does not advance");
                     let _ = term.update(|state| state.log_error.clone_from(&message)).await;
                     SystemClock.sleep(POLL_INTERVAL).await;
@@ -205,7 +205,7 @@ impl Scheduler {
             match self.take_next_backup(term, storage, channels).await {
                 Ok(()) => pause = BACKUP_PAUSES.start,
                 Err(error) => {
-                    let message = self.describe(&error);
+                    let message = self.format_error(&error);
                     tracing::warn!(error = message, "a scheduled backup has failed");
                     let _ = term.update(|state| state.backup_error.clone_from(&message)).await;
                     SystemClock.sleep(pause).await;
@@ -222,8 +222,8 @@ impl Scheduler {
         let horizon = Timestamp::new(now.physical_ms().saturating_sub(schedule.retention_ms), 0);
         // A failed deletion is reported, but must not keep the cluster from taking backups.
         let pruned = retention::prune(storage, horizon).await.context("old backups cannot be deleted");
-        let error = pruned.err().map(|error| self.describe(&error)).unwrap_or_default();
-        record_window(term, storage).await?;
+        let error = pruned.err().map(|error| self.format_error(&error)).unwrap_or_default();
+        record_restore_window(term, storage).await?;
         let is_due = async || {
             let (state, now) = term.state().await?;
             let due_ms = Timestamp(state.last_backup).physical_ms().saturating_add(schedule.backup_interval_ms);
@@ -235,31 +235,31 @@ impl Scheduler {
         while !is_due().await? {
             SystemClock.sleep(POLL_INTERVAL).await;
         }
-        let (manifest, written) = take(&self.nodes(channels).await?, storage, Trigger::Schedule).await?;
+        let (manifest, written) = take(&self.discover_nodes(channels).await?, storage, Trigger::Schedule).await?;
         tracing::info!(backup = manifest.id, written, "a scheduled backup has finished");
         Ok(term.update(|state| (state.last_backup, state.backup_error) = (manifest.id, String::new())).await?)
     }
 }
 
 /// Completes when another term has begun, or the schedule was changed.
-async fn superseded(term: &BackupTerm) {
+async fn wait_until_superseded(term: &BackupTerm) {
     while term.is_current().await.unwrap_or(true) {
         SystemClock.sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns whether `error` says that changes were deleted before the log had them.
-fn is_gap(error: &anyhow::Error) -> bool {
+fn is_log_gap_error(error: &anyhow::Error) -> bool {
     error.downcast_ref::<SqlError>().is_some_and(|error| error.sqlstate == SqlState::SNAPSHOT_TOO_OLD)
 }
 
 /// Stores from which backup on the log is continuous. It is derived from the location's files, so a segment that
 /// somebody has deleted counts as a gap.
-async fn record_window(term: &BackupTerm, storage: &Storage) -> anyhow::Result<()> {
+async fn record_restore_window(term: &BackupTerm, storage: &Storage) -> anyhow::Result<()> {
     let position = Timestamp(term.state().await?.0.logged_until);
-    let mut segments = storage.segments().await?;
+    let mut segments = storage.list_segments().await?;
     segments.push(Span { since: position, until: position });
-    let mut log = timeline::continuous(segments);
+    let mut log = timeline::merge_spans(segments);
     log.retain(|span| span.since <= position);
     let start = log.pop().map_or(position, |span| span.since);
     let first_backup = storage.ids().await?.into_iter().find(|id| *id >= start.0).unwrap_or(0);

@@ -15,7 +15,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     encryption::{self, EncryptionKey},
-    format::{self, FORMAT, FileEntry, Manifest, RESERVATION, Reservation, Segment},
+    format::{self, FORMAT, FileEntry, LocationReservation, Manifest, RESERVATION, SegmentManifest},
     timeline::{self, Span},
 };
 
@@ -24,21 +24,21 @@ use super::{
 pub struct Storage {
     store: Box<dyn ObjectStore>,
     directory: Option<PathBuf>,
-    place: String,
+    location: String,
     key: Option<EncryptionKey>,
-    /// Whether a write fails unless the location has its [`Reservation`]. A schedule would otherwise go on in an empty
+    /// Whether a write fails unless the location has its [`LocationReservation`]. A schedule would otherwise go on in an empty
     /// directory after a file system was unmounted.
     needs_reservation: bool,
 }
 
 impl fmt::Display for Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.place)
+        f.write_str(&self.location)
     }
 }
 
 /// Converts an error without its source chain, because the library's messages already include their causes.
-fn flat(error: object_store::Error) -> anyhow::Error {
+fn flatten_error(error: object_store::Error) -> anyhow::Error {
     anyhow!("{error}")
 }
 
@@ -50,7 +50,7 @@ impl Storage {
         let storage = |store: Box<dyn ObjectStore>, directory| Storage {
             store,
             directory,
-            place: place.to_owned(),
+            location: place.to_owned(),
             key,
             needs_reservation: false,
         };
@@ -64,14 +64,14 @@ impl Storage {
                     .with_context(|| format!("{place} cannot be made"))?;
             }
             let directory = fs::canonicalize(place).with_context(|| format!("{place} cannot be opened"))?;
-            let store = Box::new(LocalFileSystem::new_with_prefix(&directory).map_err(flat)?);
+            let store = Box::new(LocalFileSystem::new_with_prefix(&directory).map_err(flatten_error)?);
             return Ok(storage(store, Some(directory)));
         }
         let url = url::Url::parse(place).with_context(|| format!("{place} is no URL"))?;
         let bucket: Box<dyn ObjectStore> = match url.scheme() {
-            "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(flat)?),
-            "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(flat)?),
-            "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(flat)?),
+            "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(flatten_error)?),
+            "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(flatten_error)?),
+            "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(flatten_error)?),
             other => bail!("{other}:// is not known: name a directory, or use s3://, gs:// or az://"),
         };
         let store = Box::new(PrefixStore::new(bucket, Path::from_url_path(url.path())?));
@@ -85,8 +85,8 @@ impl Storage {
 
     /// Fails if a schedule of another cluster than `cluster`, or with another key, has reserved the location.
     pub(crate) async fn check_cluster(&self, cluster: u64) -> anyhow::Result<()> {
-        if self.size(RESERVATION).await?.is_some() {
-            let reservation: Reservation = self.get_json(RESERVATION).await?;
+        if self.file_size(RESERVATION).await?.is_some() {
+            let reservation: LocationReservation = self.get_json(RESERVATION).await?;
             ensure!(reservation.cluster == cluster, "{self} belongs to another cluster's schedule: use a new place");
         }
         Ok(())
@@ -96,13 +96,13 @@ impl Storage {
     /// another key.
     pub(crate) async fn reserve_for(&self, cluster: u64) -> anyhow::Result<()> {
         self.check_cluster(cluster).await?;
-        if self.size(RESERVATION).await?.is_none() {
+        if self.file_size(RESERVATION).await?.is_none() {
             for id in self.ids().await? {
                 let manifest = self.manifest(id).await?;
                 ensure!(manifest.cluster == cluster, "{self} has backups of another cluster: use a new place");
             }
         }
-        self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await
+        self.put_json(RESERVATION, &LocationReservation { format: FORMAT, cluster }).await
     }
 
     /// Returns the location for use by the schedule of the cluster `cluster`, which must have reserved it. Fails
@@ -110,35 +110,35 @@ impl Storage {
     pub(crate) async fn for_schedule(self, cluster: u64) -> anyhow::Result<Storage> {
         self.require_reservation().await?;
         self.check_cluster(cluster).await?;
-        self.put_json(RESERVATION, &Reservation { format: FORMAT, cluster }).await?;
+        self.put_json(RESERVATION, &LocationReservation { format: FORMAT, cluster }).await?;
         Ok(Storage { needs_reservation: true, ..self })
     }
 
     async fn require_reservation(&self) -> anyhow::Result<()> {
         ensure!(
-            self.size(RESERVATION).await?.is_some(),
+            self.file_size(RESERVATION).await?.is_some(),
             "{RESERVATION} is missing in {self}: all nodes must see the same files there"
         );
         Ok(())
     }
 
     /// Returns the paths of all files in a folder.
-    pub(crate) async fn paths(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+    pub(crate) async fn list_paths(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let files = self.store.list(Some(&folder.into()));
-        files.map_ok(|file| file.location.to_string()).try_collect().await.map_err(flat)
+        files.map_ok(|file| file.location.to_string()).try_collect().await.map_err(flatten_error)
     }
 
     /// The ids of all backups, oldest first.
     pub async fn ids(&self) -> anyhow::Result<Vec<u64>> {
-        let paths = self.paths(format::MANIFESTS).await?;
+        let paths = self.list_paths(format::MANIFESTS).await?;
         let mut ids = Vec::from_iter(paths.iter().filter_map(|path| format::manifest_id(path)));
         ids.sort_unstable();
         Ok(ids)
     }
 
     /// The spans of all segments of the change log, in ascending order.
-    pub(crate) async fn segments(&self) -> anyhow::Result<Vec<Span>> {
-        let paths = self.paths(format::LOG).await?;
+    pub(crate) async fn list_segments(&self) -> anyhow::Result<Vec<Span>> {
+        let paths = self.list_paths(format::LOG).await?;
         let mut spans = Vec::from_iter(paths.iter().filter_map(|path| format::segment_span(path)));
         spans.sort_unstable();
         Ok(spans)
@@ -146,13 +146,13 @@ impl Storage {
 
     /// The last timestamp in the change log, or zero if there is no log.
     pub(crate) async fn log_end(&self) -> anyhow::Result<Timestamp> {
-        Ok(self.segments().await?.iter().map(|segment| segment.until).max().unwrap_or(Timestamp::ZERO))
+        Ok(self.list_segments().await?.iter().map(|segment| segment.until).max().unwrap_or(Timestamp::ZERO))
     }
 
     /// The ids of all backups, oldest first, each with the latest time to which the change log brings it forward.
     pub async fn windows(&self) -> anyhow::Result<Vec<(u64, Option<Timestamp>)>> {
-        let (ids, log) = (self.ids().await?, timeline::continuous(self.segments().await?));
-        Ok(ids.into_iter().map(|id| (id, timeline::reach(&log, Timestamp(id)))).collect())
+        let (ids, log) = (self.ids().await?, timeline::merge_spans(self.list_segments().await?));
+        Ok(ids.into_iter().map(|id| (id, timeline::latest_restorable_ts(&log, Timestamp(id)))).collect())
     }
 
     /// Reads the manifest of the backup `id`.
@@ -164,15 +164,15 @@ impl Storage {
     }
 
     /// Reads the manifest of a segment of the change log.
-    pub(crate) async fn segment(&self, span: Span) -> anyhow::Result<Segment> {
+    pub(crate) async fn read_segment(&self, span: Span) -> anyhow::Result<SegmentManifest> {
         let path = format::segment_path(span);
-        let segment: Segment = self.get_json(&path).await?;
+        let segment: SegmentManifest = self.get_json(&path).await?;
         ensure!((segment.since, segment.until) == (span.since.0, span.until.0), "{path} describes another segment");
         Ok(segment)
     }
 
     /// A file's content, with its checksum verified.
-    pub(crate) async fn file(&self, entry: &FileEntry) -> anyhow::Result<Bytes> {
+    pub(crate) async fn read_file(&self, entry: &FileEntry) -> anyhow::Result<Bytes> {
         let content = self.get(&entry.path()).await?;
         ensure!(entry.matches(&content), "{} is damaged: its checksum is wrong", entry.path());
         Ok(content)
@@ -184,8 +184,8 @@ impl Storage {
         let stored_bytes = entry.bytes + if self.is_encrypted() { encryption::OVERHEAD_BYTES } else { 0 };
         let is_there = match self.directory {
             // Verify a local file's checksum: nothing else protects it, and reading it costs no network traffic.
-            Some(_) => self.file(entry).await.is_ok(),
-            None => self.size(&path).await.is_ok_and(|size| size == Some(stored_bytes)),
+            Some(_) => self.read_file(entry).await.is_ok(),
+            None => self.file_size(&path).await.is_ok_and(|size| size == Some(stored_bytes)),
         };
         if is_there { self.sync(&path).await.map(|()| 0) } else { self.put(&path, content).await.map(|()| entry.bytes) }
     }
@@ -194,7 +194,7 @@ impl Storage {
         self.put_json(&format::manifest_path(manifest.id), manifest).await
     }
 
-    pub(crate) async fn put_segment(&self, segment: &Segment) -> anyhow::Result<()> {
+    pub(crate) async fn put_segment(&self, segment: &SegmentManifest) -> anyhow::Result<()> {
         let span = Span { since: Timestamp(segment.since), until: Timestamp(segment.until) };
         self.put_json(&format::segment_path(span), segment).await
     }
@@ -209,7 +209,7 @@ impl Storage {
             self.require_reservation().await?;
         }
         let file = encryption::seal(self.key.as_ref(), path, content)?;
-        self.store.put(&path.into(), file.into()).await.map_err(flat)?;
+        self.store.put(&path.into(), file.into()).await.map_err(flatten_error)?;
         self.sync(path).await
     }
 
@@ -218,16 +218,16 @@ impl Storage {
         let paths = stream::iter(paths).map(|path| Ok(Path::from(path))).boxed();
         let deletions = self.store.delete_stream(paths).map(|outcome| match outcome {
             Ok(_) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(flat(error)),
+            Err(error) => Err(flatten_error(error)),
         });
         deletions.try_for_each(|()| future::ok(())).await
     }
 
     /// Returns the stored size of a file in bytes, or `None` if it is missing.
-    async fn size(&self, path: &str) -> anyhow::Result<Option<u64>> {
+    async fn file_size(&self, path: &str) -> anyhow::Result<Option<u64>> {
         match self.store.head(&path.into()).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => Ok(Some(found.map_err(flat)?.size)),
+            found => Ok(Some(found.map_err(flatten_error)?.size)),
         }
     }
 
@@ -238,7 +238,7 @@ impl Storage {
     async fn get(&self, path: &str) -> anyhow::Result<Bytes> {
         let file = match self.store.get(&path.into()).await {
             Err(object_store::Error::NotFound { .. }) => bail!("{path} is missing in {self}"),
-            found => found.map_err(flat)?.bytes().await.map_err(flat)?,
+            found => found.map_err(flatten_error)?.bytes().await.map_err(flatten_error)?,
         };
         encryption::open(self.key.as_ref(), path, file)
     }

@@ -24,7 +24,7 @@ pub(crate) enum CoverageError {
 }
 
 /// Joins the segments that touch or overlap. The result ascends, and has gaps between its spans.
-pub(crate) fn continuous(mut segments: Vec<Span>) -> Vec<Span> {
+pub(crate) fn merge_spans(mut segments: Vec<Span>) -> Vec<Span> {
     segments.sort_unstable();
     let mut joined: Vec<Span> = Vec::new();
     for segment in segments {
@@ -37,12 +37,12 @@ pub(crate) fn continuous(mut segments: Vec<Span>) -> Vec<Span> {
 }
 
 /// Returns the latest time to which the backup at `backup` can be brought forward, if the log covers that backup.
-pub(crate) fn reach(continuous: &[Span], backup: Timestamp) -> Option<Timestamp> {
+pub(crate) fn latest_restorable_ts(continuous: &[Span], backup: Timestamp) -> Option<Timestamp> {
     continuous.iter().find(|span| (span.since..=span.until).contains(&backup)).map(|span| span.until)
 }
 
 /// Chooses the fewest of the ascending `segments` that cover `span`.
-pub(crate) fn cover(segments: &[Span], span: Span) -> Result<Vec<Span>, CoverageError> {
+pub(crate) fn covering_segments(segments: &[Span], span: Span) -> Result<Vec<Span>, CoverageError> {
     let (mut chosen, mut reached, mut rest) = (Vec::new(), span.since, segments.iter().copied().peekable());
     while reached < span.until {
         let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
@@ -59,7 +59,7 @@ pub(crate) fn cover(segments: &[Span], span: Span) -> Result<Vec<Span>, Coverage
 }
 
 /// Returns the oldest of the ascending `backups` that is needed to restore every time from `horizon` on.
-pub(crate) fn oldest_needed(backups: &[Timestamp], horizon: Timestamp) -> Option<Timestamp> {
+pub(crate) fn oldest_needed_backup(backups: &[Timestamp], horizon: Timestamp) -> Option<Timestamp> {
     backups.iter().rfind(|backup| **backup <= horizon).or(backups.first()).copied()
 }
 
@@ -76,15 +76,15 @@ mod tests {
     #[test]
     fn a_gap_is_named_by_its_borders() {
         let log = [span(1, 4), span(4, 6), span(4, 7), span(9, 12)];
-        assert_eq!(cover(&log, span(2, 7)), Ok(vec![span(1, 4), span(4, 7)]));
-        assert_eq!(cover(&log, span(2, 8)), Err(CoverageError::Gap(span(7, 9))));
-        assert_eq!(cover(&log, span(10, 13)), Err(CoverageError::End(Timestamp(12))));
+        assert_eq!(covering_segments(&log, span(2, 7)), Ok(vec![span(1, 4), span(4, 7)]));
+        assert_eq!(covering_segments(&log, span(2, 8)), Err(CoverageError::Gap(span(7, 9))));
+        assert_eq!(covering_segments(&log, span(10, 13)), Err(CoverageError::End(Timestamp(12))));
     }
 
     #[test]
     fn the_backup_before_the_horizon_is_kept() {
         let backups = [10, 20, 30].map(Timestamp);
-        let oldest = [5, 19, 20, 99].map(|horizon| oldest_needed(&backups, Timestamp(horizon)).unwrap().0);
+        let oldest = [5, 19, 20, 99].map(|horizon| oldest_needed_backup(&backups, Timestamp(horizon)).unwrap().0);
         assert_eq!(oldest, [10, 10, 20, 30]);
     }
 
@@ -96,9 +96,9 @@ mod tests {
             let covers = |log: &[Span]| {
                 (from + 1..=from + length).all(|ts| log.iter().any(|part| part.since.0 < ts && ts <= part.until.0))
             };
-            let chosen = cover(&log, span(from, from + length));
+            let chosen = covering_segments(&log, span(from, from + length));
             prop_assert_eq!(chosen.is_ok_and(|chosen| covers(&chosen)), covers(&log));
-            let listed = reach(&continuous(log.clone()), Timestamp(from)).is_some_and(|until| until.0 >= from + length);
+            let listed = latest_restorable_ts(&merge_spans(log.clone()), Timestamp(from)).is_some_and(|until| until.0 >= from + length);
             prop_assert_eq!(listed, covers(&log));
         }
     }

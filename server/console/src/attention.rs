@@ -119,7 +119,7 @@ fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::example;
+    use crate::cluster::test_snapshot;
 
     fn texts(snapshot: &Snapshot, activity: Activity) -> Vec<String> {
         findings(snapshot, &History::default(), Ok(activity)).into_iter().map(|finding| finding.text).collect()
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_failed_link_is_reported() {
-        let mut snapshot = example(0, &[1]);
+        let mut snapshot = test_snapshot(0, &[1]);
         snapshot.stores[0].relayed_stores = vec![3];
         let expected = "Store 1 reaches store 3 through a relay: their link is down or slow";
         assert_eq!(texts(&snapshot, Activity::default()), [expected]);
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn lost_stores_are_reported_with_their_effect_on_regions() {
-        let mut snapshot = example(0, &[1, 2, 2]);
+        let mut snapshot = test_snapshot(0, &[1, 2, 2]);
         assert!(texts(&snapshot, Activity::default()).is_empty());
         snapshot.stores[0].state = "disconnected".into();
         assert_eq!(

@@ -79,16 +79,18 @@ impl Axis {
 
     fn label(&self, position: f64) -> String {
         match self {
-            Axis::Linear { suffix, .. } => format!("{}{suffix}", rounded(position)),
-            Axis::Logarithmic if rounded(position).fract() != 0.0 => String::new(),
-            Axis::Logarithmic if rounded(position) < 0.0 => format!("{} ms", rounded(10_f64.powf(position + 3.0))),
-            Axis::Logarithmic => format!("{} s", rounded(10_f64.powf(position))),
+            Axis::Linear { suffix, .. } => format!("{}{suffix}", round_to_hundredths(position)),
+            Axis::Logarithmic if round_to_hundredths(position).fract() != 0.0 => String::new(),
+            Axis::Logarithmic if round_to_hundredths(position) < 0.0 => {
+                format!("{} ms", round_to_hundredths(10_f64.powf(position + 3.0)))
+            }
+            Axis::Logarithmic => format!("{} s", round_to_hundredths(10_f64.powf(position))),
         }
     }
 }
 
 /// Rounds to two decimal places. Adding zero turns -0 into 0.
-fn rounded(value: f64) -> f64 {
+fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0 + 0.0
 }
 
@@ -182,7 +184,9 @@ impl Chart {
             .label_style(("sans-serif", 14).into_font().color(&rgb(LABEL_COLOR)))
             .x_labels(7)
             .y_labels(if let Axis::Logarithmic = axis { (range.end - range.start) as usize + 1 } else { 5 })
-            .x_label_formatter(&|x| if rounded(*x) == 0.0 { "now".to_owned() } else { format!("{}m", rounded(*x)) })
+            .x_label_formatter(&|x| {
+                if round_to_hundredths(*x) == 0.0 { "now".to_owned() } else { format!("{}m", round_to_hundredths(*x)) }
+            })
             .y_label_formatter(&|y| axis.label(*y))
             .draw()?;
         for (position, line) in self.series.iter().enumerate() {

@@ -243,7 +243,7 @@ fn count_replicas(stores: &mut [StoreView], regions: &[RegionView]) {
 
 /// Builds a snapshot for tests. It has three live stores, and one region for each store id in `leaders`.
 #[cfg(test)]
-pub(crate) fn example(at_ms: u64, leaders: &[u64]) -> Snapshot {
+pub(crate) fn test_snapshot(at_ms: u64, leaders: &[u64]) -> Snapshot {
     let store = |id| StoreView { id, state: "up".into(), ..StoreView::default() };
     let region = |(n, leader): (usize, &u64)| {
         let key = |n: usize| (n as u32).to_be_bytes().to_vec().into();
@@ -273,16 +273,17 @@ mod tests {
 
     #[test]
     fn a_new_pd_gets_some_time_to_learn_the_regions() {
-        let previous = example(0, &[1, 1]);
-        let from_new_pd = |at_ms, leaders| Snapshot { pd_term: 2, ..example(at_ms, leaders) }.is_incomplete(&previous);
+        let previous = test_snapshot(0, &[1, 1]);
+        let from_new_pd =
+            |at_ms, leaders| Snapshot { pd_term: 2, ..test_snapshot(at_ms, leaders) }.is_incomplete(&previous);
         assert!(from_new_pd(1, &[2]) && from_new_pd(1, &[2, 0]));
         assert!(!from_new_pd(1, &[2, 3]) && !from_new_pd(NEW_PD_GRACE_MS, &[2]));
-        assert!(!example(1, &[0]).is_incomplete(&previous));
+        assert!(!test_snapshot(1, &[0]).is_incomplete(&previous));
     }
 
     #[test]
     fn large_clusters_are_listed_less_often() {
-        let (small, large) = (example(0, &[1; 10]), example(0, &[1; 10_000]));
+        let (small, large) = (test_snapshot(0, &[1; 10]), test_snapshot(0, &[1; 10_000]));
         assert_eq!((small.refresh_ms(), small.background_refresh_ms()), (1_000, 10_000));
         assert_eq!((large.refresh_ms(), large.background_refresh_ms()), (10_000, 60_000));
     }

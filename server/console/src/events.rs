@@ -131,14 +131,14 @@ impl EventLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::example;
+    use crate::cluster::test_snapshot;
 
     #[test]
     fn a_failover_is_logged_although_the_new_pd_first_knows_no_leaders() {
         let mut log = EventLog::default();
-        log.record(&example(1, &[1, 1, 2]), &[]);
-        log.record(&Snapshot { pd_store: 3, ..example(2, &[0, 0, 0]) }, &[]);
-        let mut after = Snapshot { pd_store: 3, ..example(3, &[3, 3, 2]) };
+        log.record(&test_snapshot(1, &[1, 1, 2]), &[]);
+        log.record(&Snapshot { pd_store: 3, ..test_snapshot(2, &[0, 0, 0]) }, &[]);
+        let mut after = Snapshot { pd_store: 3, ..test_snapshot(3, &[3, 3, 2]) };
         after.stores[0].state = "disconnected".into();
         log.record(&after, &[]);
         assert_eq!(
@@ -152,9 +152,9 @@ mod tests {
         let running = OperatorStatus { id: 7, region_id: 1, reason: "balance".into(), ..OperatorStatus::default() };
         let done = OperatorStatus { state: OperatorState::Done.into(), ..running.clone() };
         let mut log = EventLog::default();
-        log.record(&example(1, &[1]), &[running]);
-        log.record(&example(2, &[2]), &[done]);
-        log.record(&Snapshot { pd_term: 2, ..example(3, &[2]) }, &[]);
+        log.record(&test_snapshot(1, &[1]), &[running]);
+        log.record(&test_snapshot(2, &[2]), &[done]);
+        log.record(&Snapshot { pd_term: 2, ..test_snapshot(3, &[2]) }, &[]);
         let logged = Vec::from_iter(log.events().iter().map(|event| (event.reason.as_str(), event.state.as_str())));
         assert_eq!(logged, [("balance", "done")]);
     }
@@ -163,7 +163,7 @@ mod tests {
     fn the_log_is_bounded() {
         let operators = Vec::from_iter((0..1_000).map(|id| OperatorStatus { id, ..OperatorStatus::default() }));
         let mut log = EventLog::default();
-        log.record(&example(1, &[1]), &operators);
+        log.record(&test_snapshot(1, &[1]), &operators);
         assert_eq!(log.events().len(), EVENTS_MAX);
     }
 }

@@ -63,7 +63,7 @@ pub struct Grid<'a> {
     pub columns: Vec<Column>,
 }
 
-fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &[RegionView]> {
+fn region_groups(snapshot: &Snapshot) -> impl Iterator<Item = &[RegionView]> {
     snapshot.regions.chunks(snapshot.regions.len().div_ceil(ROWS_MAX).max(1))
 }
 
@@ -99,21 +99,21 @@ impl HeatMap {
             reads: group.iter().map(|region| region.reads).fold(0, u64::saturating_add),
             writes: group.iter().map(|region| region.writes).fold(0, u64::saturating_add),
         };
-        self.0.push_back((now_ms, groups(snapshot).map(bucket).collect()));
+        self.0.push_back((now_ms, region_groups(snapshot).map(bucket).collect()));
     }
 
     /// Maps the recorded load onto the current regions in `snapshot`. If a key range was split after its load was
     /// recorded, its parts share that load evenly.
     pub fn grid<'a>(&self, snapshot: &'a Snapshot) -> Grid<'a> {
-        let starts: Vec<_> = groups(snapshot).map(start_of).collect();
+        let starts: Vec<_> = region_groups(snapshot).map(start_of).collect();
         let row =
             |group: &[RegionView]| Row { label: label_of(group, snapshot), region: group[0].id, regions: group.len() };
-        let columns = self.0.iter().map(|(at_ms, buckets)| project(*at_ms, buckets, &starts)).collect();
-        Grid { rows: groups(snapshot).map(row).collect(), columns }
+        let columns = self.0.iter().map(|(at_ms, buckets)| project_to_column(*at_ms, buckets, &starts)).collect();
+        Grid { rows: region_groups(snapshot).map(row).collect(), columns }
     }
 }
 
-fn project(at_ms: u64, buckets: &[Bucket], starts: &[&[u8]]) -> Column {
+fn project_to_column(at_ms: u64, buckets: &[Bucket], starts: &[&[u8]]) -> Column {
     let mut column = Column { at_ms, reads: vec![0; starts.len()], writes: vec![0; starts.len()] };
     for (at, bucket) in buckets.iter().enumerate() {
         let first = starts.partition_point(|start| **start <= *bucket.start).saturating_sub(1);
@@ -132,12 +132,12 @@ fn project(at_ms: u64, buckets: &[Bucket], starts: &[&[u8]]) -> Column {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::example;
+    use crate::cluster::test_snapshot;
 
     #[test]
     fn old_columns_follow_splits_and_merges() {
-        let (mut map, mut split) = (HeatMap::default(), example(COLUMN_MS, &[1; 3]));
-        let mut merged = example(0, &[1; 3]);
+        let (mut map, mut split) = (HeatMap::default(), test_snapshot(COLUMN_MS, &[1; 3]));
+        let mut merged = test_snapshot(0, &[1; 3]);
         merged.regions.remove(1);
         (merged.regions[0].reads, merged.regions[1].reads) = (10, 1);
         (split.regions[0].reads, split.regions[1].reads) = (8, 4);
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_row_of_several_tables_is_not_named_for_the_first() {
-        let mut snapshot = example(0, &[1; 2 * ROWS_MAX]);
+        let mut snapshot = test_snapshot(0, &[1; 2 * ROWS_MAX]);
         snapshot.labels.push("u".into());
         snapshot.regions[3..].iter_mut().for_each(|region| region.label = 1);
         let rows = HeatMap::default().grid(&snapshot).rows;
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn rows_and_columns_are_bounded() {
-        let (mut map, mut snapshot) = (HeatMap::default(), example(0, &[1; 1_000]));
+        let (mut map, mut snapshot) = (HeatMap::default(), test_snapshot(0, &[1; 1_000]));
         for second in (0..2 * RETENTION_MS / 1_000).step_by(5) {
             snapshot.at_ms = second * 1_000;
             map.record(&snapshot);

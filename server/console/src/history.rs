@@ -63,7 +63,7 @@ impl Window {
     }
 
     /// Groups `samples` by the data point that their time falls into. Samples outside the window are dropped.
-    fn distribute<'a>(&self, samples: impl Iterator<Item = &'a Sample>) -> Vec<Vec<&'a Sample>> {
+    fn group_by_point<'a>(&self, samples: impl Iterator<Item = &'a Sample>) -> Vec<Vec<&'a Sample>> {
         let mut points = vec![Vec::new(); self.points];
         for sample in samples {
             let steps_back = self.end_ms.checked_sub(sample.at_ms).map(|age_ms| (age_ms / self.step_ms) as usize);
@@ -126,14 +126,14 @@ impl History {
         let series = |(store, samples): (&u64, &VecDeque<Sample>)| Series {
             name: format!("store {store}"),
             store: *store,
-            values: window.distribute(samples.iter()).into_iter().map(mean).collect(),
+            values: window.group_by_point(samples.iter()).into_iter().map(mean).collect(),
         };
         self.0.iter().map(series).collect()
     }
 
     /// The median and the 99th percentile of the latency of all stores' statements, in seconds.
     pub fn latency(&self, window: Window) -> Vec<Series> {
-        let points = window.distribute(self.0.values().flatten());
+        let points = window.group_by_point(self.0.values().flatten());
         let series = |(name, quantile): (&str, f64)| Series {
             name: name.to_owned(),
             store: 0,

@@ -23,7 +23,7 @@ pub struct Secrets<'a> {
 
 impl Secrets<'_> {
     /// Logins are looked up by a hash, so the time of a lookup reveals nothing about the secrets.
-    fn key(self) -> [u8; 32] {
+    fn lookup_hash(self) -> [u8; 32] {
         Sha256::new().chain_update(Sha256::digest(self.cookie)).chain_update(self.token).finalize().into()
     }
 }
@@ -31,13 +31,13 @@ impl Secrets<'_> {
 struct Entry<T> {
     role: String,
     login: T,
-    created: Duration,
-    used: Duration,
+    created_at: Duration,
+    last_used_at: Duration,
 }
 
 impl<T> Entry<T> {
     fn is_valid(&self, now: Duration) -> bool {
-        now.saturating_sub(self.used) < IDLE_MAX && now.saturating_sub(self.created) < AGE_MAX
+        now.saturating_sub(self.last_used_at) < IDLE_MAX && now.saturating_sub(self.created_at) < AGE_MAX
     }
 }
 
@@ -58,24 +58,26 @@ impl<T> Logins<T> {
         if self.0.len() >= LOGINS_MAX {
             let mut counts = HashMap::<&str, usize>::new();
             self.0.values().for_each(|entry| *counts.entry(&entry.role).or_default() += 1);
-            let victim = self.0.iter().max_by_key(|(_, e)| (counts[e.role.as_str()], now.saturating_sub(e.used)));
+            let victim =
+                self.0.iter().max_by_key(|(_, e)| (counts[e.role.as_str()], now.saturating_sub(e.last_used_at)));
             if let Some(key) = victim.map(|(key, _)| *key) {
                 self.0.remove(&key);
             }
         }
-        self.0.insert(secrets.key(), Entry { role: role.to_owned(), login, created: now, used: now });
+        self.0
+            .insert(secrets.lookup_hash(), Entry { role: role.to_owned(), login, created_at: now, last_used_at: now });
     }
 
     /// Returns the login with these secrets, unless it has expired, and resets its idle timeout.
     pub fn get(&mut self, secrets: Secrets<'_>, now: Duration) -> Option<&T> {
-        let entry = self.0.get_mut(&secrets.key()).filter(|entry| entry.is_valid(now))?;
-        entry.used = now;
+        let entry = self.0.get_mut(&secrets.lookup_hash()).filter(|entry| entry.is_valid(now))?;
+        entry.last_used_at = now;
         Some(&entry.login)
     }
 
     /// Ends a login.
     pub fn remove(&mut self, secrets: Secrets<'_>) {
-        self.0.remove(&secrets.key());
+        self.0.remove(&secrets.lookup_hash());
     }
 }
 

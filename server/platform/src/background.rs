@@ -36,8 +36,8 @@ thread_local! {
 /// `Documentation/scheduler/sched-stats.rst`).
 #[derive(Clone, Copy, Default)]
 struct SchedStats {
-    ran: Duration,
-    waited: Duration,
+    run_time: Duration,
+    wait_time: Duration,
 }
 
 impl SchedStats {
@@ -46,7 +46,7 @@ impl SchedStats {
         let length = file.read_at(&mut text, 0).ok()?;
         let mut times =
             str::from_utf8(&text[..length]).ok()?.split(' ').map(|nanos| nanos.parse().map(Duration::from_nanos));
-        Some(SchedStats { ran: times.next()?.ok()?, waited: times.next()?.ok()? })
+        Some(SchedStats { run_time: times.next()?.ok()?, wait_time: times.next()?.ok()? })
     }
 }
 
@@ -54,26 +54,28 @@ const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 
 /// How long the calling thread has waited for a core since its start. Zero on other systems than Linux.
 pub fn thread_run_delay() -> Duration {
-    File::open(SCHEDSTAT).ok().and_then(|file| SchedStats::read(&file)).unwrap_or_default().waited
+    File::open(SCHEDSTAT).ok().and_then(|file| SchedStats::read(&file)).unwrap_or_default().wait_time
 }
 
 /// Throttles the background scans of one thread. Each new pause is added after the previous one, so that many scans
 /// together use no more CPU than one.
 #[derive(Default)]
 struct Throttle {
-    counted: SchedStats,
+    last_stats: SchedStats,
     /// The time at which the thread's latest throttling pause ends, measured since boot.
-    resumes: Duration,
+    resume_at: Duration,
 }
 
 impl Throttle {
     /// Extends the thread's throttling pause, and returns how much of it is left at `now`. The extension is
     /// proportional to the time that the thread has waited for a CPU core since the last call, up to a limit.
-    fn pause(&mut self, now: Duration, times: SchedStats) -> Duration {
-        let before = std::mem::replace(&mut self.counted, times);
-        let (ran, waited) = (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
-        self.resumes = self.resumes.max(now) + (waited * PAUSE_PER_WAIT).min(ran * PAUSE_PER_RUN).min(LONGEST_PAUSE);
-        self.resumes - now
+    fn extend_pause(&mut self, now: Duration, times: SchedStats) -> Duration {
+        let before = std::mem::replace(&mut self.last_stats, times);
+        let (ran, waited) =
+            (times.run_time.saturating_sub(before.run_time), times.wait_time.saturating_sub(before.wait_time));
+        self.resume_at =
+            self.resume_at.max(now) + (waited * PAUSE_PER_WAIT).min(ran * PAUSE_PER_RUN).min(LONGEST_PAUSE);
+        self.resume_at - now
     }
 }
 
@@ -82,7 +84,7 @@ impl Throttle {
 pub fn pause(now: Instant) -> Option<Duration> {
     let pause = PACE.with_borrow_mut(|pace| {
         let (file, pace) = pace.as_mut()?;
-        Some(pace.pause(now.0, SchedStats::read(file)?))
+        Some(pace.extend_pause(now.0, SchedStats::read(file)?))
     });
     pause.filter(|pause| pause.as_millis() > 0)
 }
@@ -92,7 +94,7 @@ static BULK: OnceLock<Runtime> = OnceLock::new();
 /// Returns the process-wide, low-priority tokio runtime, which has one thread per core.
 pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     static BACKGROUND: OnceLock<Runtime> = OnceLock::new();
-    started(&BACKGROUND, "background", stack_bytes, || {
+    get_or_start_runtime(&BACKGROUND, "background", stack_bytes, || {
         // Lower the thread's priority only on Linux; other systems would lower that of the whole process.
         if cfg!(target_os = "linux") {
             if let Err(error) = rustix::process::nice(NICENESS) {
@@ -105,7 +107,7 @@ pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
 
 /// The process's runtime for bulk work, with a thread for each core.
 pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
-    started(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
+    get_or_start_runtime(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
 }
 
 /// Returns the runtime on which to spawn long-running work. Callers on the low-priority runtime stay there; all others
@@ -115,7 +117,12 @@ pub fn runtime_for_bulk() -> Option<Handle> {
     runtime.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))
 }
 
-fn started(runtime: &OnceLock<Runtime>, name: &str, stack_bytes: usize, on_start: fn()) -> std::io::Result<Handle> {
+fn get_or_start_runtime(
+    runtime: &OnceLock<Runtime>,
+    name: &str,
+    stack_bytes: usize,
+    on_start: fn(),
+) -> std::io::Result<Handle> {
     loop {
         if let Some(runtime) = runtime.get() {
             return Ok(runtime.handle().clone());
@@ -135,7 +142,8 @@ mod tests {
     #[test]
     fn a_pause_follows_the_wait_and_is_bounded_by_the_work() {
         let (ms, mut pace) = (Duration::from_millis, Throttle::default());
-        let mut pause = |now, ran, waited| pace.pause(ms(now), SchedStats { ran: ms(ran), waited: ms(waited) });
+        let mut pause =
+            |now, ran, waited| pace.extend_pause(ms(now), SchedStats { run_time: ms(ran), wait_time: ms(waited) });
         assert_eq!(pause(1000, 4, 0), ms(0), "a free core");
         assert_eq!(pause(2000, 8, 2), ms(2) * PAUSE_PER_WAIT);
         assert_eq!(pause(2001, 12, 4), ms(4) * PAUSE_PER_WAIT - ms(1), "behind the pause of another scan");

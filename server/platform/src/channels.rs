@@ -74,15 +74,15 @@ impl Channels {
 
     /// Returns a new connection to `address` that is not cached or shared. `limit` is the timeout of each call on it.
     pub fn open(&self, address: &str, limit: Option<Duration>) -> Result<Channel, tonic::transport::Error> {
-        Ok(self.lazily(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
+        Ok(self.connect_lazy(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
 
     /// Returns a new, unshared connection to `address`, whose HTTP/2 tasks run on `executor`.
     pub fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
-        Ok(self.lazily(address, endpoint(address)?.executor(executor)))
+        Ok(self.connect_lazy(address, endpoint(address)?.executor(executor)))
     }
 
-    fn lazily(&self, address: &str, endpoint: Endpoint) -> Channel {
+    fn connect_lazy(&self, address: &str, endpoint: Endpoint) -> Channel {
         let (address, tls, routes) = (address.to_owned(), self.tls.clone(), self.routes.clone());
         let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
@@ -106,16 +106,16 @@ impl Channels {
 }
 
 async fn connect(address: String, tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> io::Result<TokioIo<RoutedSocket>> {
-    let (route, tls) = (routes.to(&address), tls.as_deref());
+    let (route, tls) = (routes.route_to(&address), tls.as_deref());
     let connecting = async {
         let socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls).await?,
             None => Box::new(connect_tcp(&address).await?),
         };
-        secure(socket, &address, tls).await
+        tls_handshake(socket, &address, tls).await
     };
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
-    Ok(TokioIo::new(RoutedSocket::new(socket.ok_or_else(relay::route_changed)??, route)))
+    Ok(TokioIo::new(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route)))
 }
 
 pub(crate) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
@@ -125,7 +125,11 @@ pub(crate) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Performs the TLS handshake with the node at `address`, if there is `tls`.
-pub(crate) async fn secure(socket: Box<dyn Socket>, address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
+pub(crate) async fn tls_handshake(
+    socket: Box<dyn Socket>,
+    address: &str,
+    tls: Option<&Tls>,
+) -> io::Result<Box<dyn Socket>> {
     let Some(tls) = tls else { return Ok(socket) };
     Ok(Box::new(tls.connect(socket, address).await?))
 }
@@ -141,21 +145,21 @@ fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
 
 /// Returns whether the failed request was certainly never sent, because no connection could be made.
 pub fn was_never_sent(status: &Status) -> bool {
-    causes(status).any(|error| error.is::<tonic::ConnectError>())
+    error_chain(status).any(|error| error.is::<tonic::ConnectError>())
 }
 
-fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+fn error_chain(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |error| (*error).source())
 }
 
 /// Returns a one-line description of why a gRPC call failed: the innermost cause, or else the status message.
 pub fn reason(status: &Status) -> String {
-    causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
+    error_chain(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
 /// Returns whether the call failed because of a certificate, or because only one side uses TLS.
 pub fn is_tls_fault(status: &Status) -> bool {
-    causes(status)
+    error_chain(status)
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .any(|error| error.kind() == io::ErrorKind::InvalidData)
 }

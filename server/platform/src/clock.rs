@@ -62,7 +62,7 @@ pub struct Tasks {
     runtime: Handle,
     /// Tracks the long-running (bulk) tasks. They run on a separate, process-wide runtime, so dropping `runtime` does
     /// not end them.
-    bulk: TaskTracker,
+    bulk_tracker: TaskTracker,
     bulk_ends: CancellationToken,
 }
 
@@ -71,7 +71,7 @@ impl Default for Tasks {
     /// if a low-priority thread spawns them.
     fn default() -> Self {
         let (tracker, bulk, bulk_ends) = Default::default();
-        Tasks { tracker, runtime: Handle::current(), bulk, bulk_ends }
+        Tasks { tracker, runtime: Handle::current(), bulk_tracker: bulk, bulk_ends }
     }
 }
 
@@ -91,7 +91,7 @@ impl Tasks {
     }
     /// The number of running tasks.
     pub fn len(&self) -> usize {
-        self.tracker.len() + self.bulk.len()
+        self.tracker.len() + self.bulk_tracker.len()
     }
     /// Whether no task is running.
     pub fn is_empty(&self) -> bool {
@@ -104,8 +104,8 @@ impl Tasks {
     /// Cancels all present and future tasks of [`kv::Spawn::spawn_bulk`], and waits until they are gone.
     pub async fn end_bulk(&self) {
         self.bulk_ends.cancel();
-        self.bulk.close();
-        self.bulk.wait().await;
+        self.bulk_tracker.close();
+        self.bulk_tracker.wait().await;
     }
 }
 
@@ -127,7 +127,8 @@ impl kv::Spawn for Tasks {
             None => task,
         };
         let task = self.bulk_ends.clone().run_until_cancelled_owned(catch_panic("bulk", task));
-        self.bulk.spawn_on(task, &crate::background::runtime_for_bulk().unwrap_or_else(|| self.runtime.clone()));
+        self.bulk_tracker
+            .spawn_on(task, &crate::background::runtime_for_bulk().unwrap_or_else(|| self.runtime.clone()));
     }
 
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {

@@ -52,8 +52,8 @@ impl Wake for ConnectionWaker {
 /// times, an ordinary tokio task polls them.
 pub struct InlineTasks {
     running: Mutex<FuturesUnordered<Task>>,
-    added: Arc<Mutex<Vec<Task>>>,
-    signal: Arc<ConnectionWaker>,
+    new_tasks: Arc<Mutex<Vec<Task>>>,
+    waker: Arc<ConnectionWaker>,
     runtime: Handle,
 }
 
@@ -74,18 +74,18 @@ impl hyper::rt::Executor<Task> for Executor {
 impl InlineTasks {
     /// Creates an empty set of tasks. The tasks will use the sockets and timers of `runtime`.
     pub fn new(runtime: Handle) -> Self {
-        InlineTasks { running: Mutex::default(), added: Arc::default(), signal: Arc::default(), runtime }
+        InlineTasks { running: Mutex::default(), new_tasks: Arc::default(), waker: Arc::default(), runtime }
     }
 
     /// Returns the executor to give to the HTTP/2 connection.
     pub fn executor(&self) -> Executor {
-        Executor(Arc::downgrade(&self.added), self.signal.clone())
+        Executor(Arc::downgrade(&self.new_tasks), self.waker.clone())
     }
 
     /// Polls the tasks whenever no other thread does. Never completes.
     pub async fn run(&self) {
         std::future::poll_fn(|context| {
-            self.signal.runtime_task.register(context.waker());
+            self.waker.runtime_task.register(context.waker());
             self.poll();
             Poll::Pending
         })
@@ -95,29 +95,29 @@ impl InlineTasks {
     /// Calls `give_work`, and then polls the tasks that it has woken directly on the calling thread.
     pub fn inline<T>(&self, give_work: impl FnOnce() -> T) -> T {
         let _runtime = self.runtime.enter();
-        self.signal.is_inline.store(true, SeqCst);
+        self.waker.is_inline.store(true, SeqCst);
         let work = give_work();
         self.poll();
-        self.signal.is_inline.store(false, SeqCst);
-        self.hand_over();
+        self.waker.is_inline.store(false, SeqCst);
+        self.forward_wakeup();
         work
     }
 
     fn poll(&self) {
         let Some(mut running) = self.running.try_lock() else { return };
-        let waker = Waker::from(self.signal.clone());
-        for _ in (0..ROUNDS).take_while(|_| self.signal.is_woken.swap(false, SeqCst)) {
-            running.extend(std::mem::take(&mut *self.added.lock()));
+        let waker = Waker::from(self.waker.clone());
+        for _ in (0..ROUNDS).take_while(|_| self.waker.is_woken.swap(false, SeqCst)) {
+            running.extend(std::mem::take(&mut *self.new_tasks.lock()));
             while let Poll::Ready(Some(())) = running.poll_next_unpin(&mut Context::from_waker(&waker)) {}
         }
         drop(running);
-        self.hand_over();
+        self.forward_wakeup();
     }
 
     /// If a wake-up is still pending, passes it on to the tokio task in `run`, which then polls the tasks.
-    fn hand_over(&self) {
-        if self.signal.is_woken.load(SeqCst) {
-            self.signal.wake_by_ref();
+    fn forward_wakeup(&self) {
+        if self.waker.is_woken.load(SeqCst) {
+            self.waker.wake_by_ref();
         }
     }
 }

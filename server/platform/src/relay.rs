@@ -25,7 +25,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
-    channels::{CONNECT_TIMEOUT, Socket, connect_tcp, secure},
+    channels::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
     tls::Tls,
 };
 
@@ -58,12 +58,12 @@ impl Routes {
         former.into_iter().for_each(|former| former.end.cancel());
     }
 
-    pub(crate) fn to(&self, address: &str) -> Route {
+    pub(crate) fn route_to(&self, address: &str) -> Route {
         self.0.lock().entry(address.to_owned()).or_default().clone()
     }
 }
 
-pub(crate) fn route_changed() -> io::Error {
+pub(crate) fn route_changed_error() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the route to the node has changed")
 }
 
@@ -79,9 +79,13 @@ impl RoutedSocket {
     }
 
     /// Checks the route only if the socket has to wait, which keeps the check off the path of each write.
-    fn or_route_end<T>(&mut self, poll: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+    fn fail_if_route_changed<T>(
+        &mut self,
+        poll: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
         match poll {
-            Poll::Pending => self.route_end.as_mut().poll(context).map(|()| Err(route_changed())),
+            Poll::Pending => self.route_end.as_mut().poll(context).map(|()| Err(route_changed_error())),
             ready => ready,
         }
     }
@@ -90,14 +94,14 @@ impl RoutedSocket {
 impl AsyncRead for RoutedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.socket).poll_read(cx, buf);
-        self.or_route_end(poll, cx)
+        self.fail_if_route_changed(poll, cx)
     }
 }
 
 impl AsyncWrite for RoutedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.socket).poll_write(cx, data);
-        self.or_route_end(poll, cx)
+        self.fail_if_route_changed(poll, cx)
     }
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
@@ -105,18 +109,18 @@ impl AsyncWrite for RoutedSocket {
         data: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.socket).poll_write_vectored(cx, data);
-        self.or_route_end(poll, cx)
+        self.fail_if_route_changed(poll, cx)
     }
     fn is_write_vectored(&self) -> bool {
         self.socket.is_write_vectored()
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.socket).poll_flush(cx);
-        self.or_route_end(poll, cx)
+        self.fail_if_route_changed(poll, cx)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.socket).poll_shutdown(cx);
-        self.or_route_end(poll, cx)
+        self.fail_if_route_changed(poll, cx)
     }
 }
 
@@ -125,7 +129,7 @@ impl AsyncWrite for RoutedSocket {
 pub async fn connect(relay: &str, target: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
     let mut stream = connect_tcp(relay).await?;
     stream.write_u8(MARKER).await?;
-    let mut socket = secure(Box::new(stream), relay, tls).await?;
+    let mut socket = tls_handshake(Box::new(stream), relay, tls).await?;
     let length = u16::try_from(target.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_be_bytes()[..], target.as_bytes()].concat()).await?;
     socket.flush().await?;

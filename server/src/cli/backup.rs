@@ -54,7 +54,7 @@ pub struct BackupOptions {
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
     /// Reads all files that a restore would need, and checks them. Needs no cluster.
-    Verify(Source),
+    Verify(RestoreSourceOptions),
     /// Lists the backups in a location, oldest first, with the times that each can restore. Needs no cluster.
     List {
         /// The backup location, as given to `backup --to`.
@@ -96,7 +96,7 @@ struct ScheduleOptions {
 }
 
 #[derive(Args, Debug)]
-struct Source {
+struct RestoreSourceOptions {
     /// The backup location, as given to `backup --to`.
     #[arg(long, value_name = "PLACE")]
     from: String,
@@ -113,7 +113,7 @@ struct Source {
 #[derive(Args, Debug)]
 pub struct RestoreOptions {
     #[command(flatten)]
-    source: Source,
+    source: RestoreSourceOptions,
     /// Restores only this database, into a cluster that is in use.
     #[arg(long, value_name = "NAME", requires = "new_name")]
     database: Option<String>,
@@ -138,13 +138,13 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     resolved.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
 }
 
-fn open(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
+fn open_storage(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
     Storage::open(place, create, key_file.map(EncryptionKey::read).transpose()?)
 }
 
-impl Source {
+impl RestoreSourceOptions {
     async fn open(&self, key_file: Option<&Path>) -> anyhow::Result<(RestorePlan, Storage)> {
-        let storage = open(&self.from, false, key_file)?;
+        let storage = open_storage(&self.from, false, key_file)?;
         Ok((RestorePlan::choose(&storage, self.id, self.to_time).await?, storage))
     }
 }
@@ -168,7 +168,7 @@ impl ScheduleOptions {
     }
 }
 
-async fn nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
+async fn discover_nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
     let channels = remote.channels()?;
     let channel = channels.to(&remote.endpoint.as_str().into()).context("--endpoint is not HOST:PORT")?;
     match AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await {
@@ -177,7 +177,7 @@ async fn nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
     }
 }
 
-fn row(manifest: &Manifest) -> Vec<Value> {
+fn manifest_row(manifest: &Manifest) -> Vec<Value> {
     vec![
         // The id is a string, because many JSON parsers round numbers of this size.
         json!(manifest.id.to_string()),
@@ -189,7 +189,7 @@ fn row(manifest: &Manifest) -> Vec<Value> {
 }
 
 /// Returns the first and the last restorable time of a window, as `--to-time` accepts them.
-fn window_ends(window: Option<(Timestamp, Timestamp)>) -> [Value; 2] {
+fn window_bounds(window: Option<(Timestamp, Timestamp)>) -> [Value; 2] {
     let window = window.map(|(from, to)| (rounded_up(from), to)).filter(|(from, to)| from <= to);
     [json!(window.map(|(from, _)| time_text(from))), json!(window.map(|(_, to)| time_text(to)))]
 }
@@ -201,15 +201,15 @@ fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Outpu
     table.render_one(output)
 }
 
-fn report(plan: &RestorePlan, outcome: &str, output: Output) -> String {
+fn render_restore_outcome(plan: &RestorePlan, outcome: &str, output: Output) -> String {
     let more = [("time", json!(time_text(plan.ts))), ("outcome", json!(outcome))];
-    render(COLUMNS.into_iter().zip(row(&plan.manifest)).chain(more), output)
+    render(COLUMNS.into_iter().zip(manifest_row(&plan.manifest)).chain(more), output)
 }
 
-fn describe(state: &BackupScheduleState, output: Output) -> String {
+fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
     let (schedule, status) = (state.schedule.clone().unwrap_or_default(), BackupStatus::of(state));
     let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
-    let [from, to] = window_ends(status.restorable);
+    let [from, to] = window_bounds(status.restorable);
     let fields = [
         ("place", json!(schedule.location)),
         ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
@@ -232,28 +232,28 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
     let (key_file, output) = (options.key_file.as_deref(), options.output);
     match &options.verb {
         None => {
-            let nodes = nodes(&options.remote).await?;
-            let storage = open(options.to.as_deref().context("--to is missing")?, true, key_file)?;
+            let nodes = discover_nodes(&options.remote).await?;
+            let storage = open_storage(options.to.as_deref().context("--to is missing")?, true, key_file)?;
             let trigger = Trigger::Command { full_speed: options.full_speed };
             let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
-            Ok(render(COLUMNS.into_iter().zip(row(&manifest)).chain([("new_bytes", json!(written))]), output))
+            Ok(render(COLUMNS.into_iter().zip(manifest_row(&manifest)).chain([("new_bytes", json!(written))]), output))
         }
         Some(BackupCommand::Verify(source)) => {
             let (plan, storage) = source.open(key_file).await?;
             plan.verify(&storage).await?;
-            Ok(report(&plan, "verified", output))
+            Ok(render_restore_outcome(&plan, "verified", output))
         }
         Some(BackupCommand::List { from }) => {
-            let storage = open(from, false, key_file)?;
+            let storage = open_storage(from, false, key_file)?;
             let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
             for (id, until) in storage.windows().await? {
-                let window = window_ends(until.map(|until| (Timestamp(id), until)));
-                table.row([row(&storage.manifest(id).await?), window.to_vec()].concat());
+                let window = window_bounds(until.map(|until| (Timestamp(id), until)));
+                table.row([manifest_row(&storage.manifest(id).await?), window.to_vec()].concat());
             }
             Ok(table.render(output))
         }
         Some(BackupCommand::Schedule(verb)) => {
-            let nodes = nodes(&options.remote).await?;
+            let nodes = discover_nodes(&options.remote).await?;
             match verb {
                 ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key_file)?)).await?,
                 ScheduleCommand::Show => {}
@@ -262,7 +262,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
                     return Ok(render([("outcome", json!("removed"))], output));
                 }
             }
-            Ok(describe(&nodes.schedule().await?.context("the cluster has no backup schedule")?, output))
+            Ok(render_schedule(&nodes.schedule().await?.context("the cluster has no backup schedule")?, output))
         }
     }
 }
@@ -270,7 +270,7 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
 /// Restores a cluster or one database. Nothing is changed before all files have been checked.
 pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
-    let nodes = nodes(&options.remote).await?;
+    let nodes = discover_nodes(&options.remote).await?;
     let point = RestorePoint::open(&storage, &plan).await?;
     let (needed, active) = (point.cluster_version(), nodes.cluster_version().await?);
     ensure!(
@@ -286,7 +286,7 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
         None if backup::restore(&nodes, &point).await? => "restored",
         None => "restored before, nothing was changed",
     };
-    Ok(report(&plan, outcome, options.output))
+    Ok(render_restore_outcome(&plan, outcome, options.output))
 }
 
 #[cfg(test)]

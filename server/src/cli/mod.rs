@@ -58,7 +58,7 @@ enum Command {
 
 /// Runs a command to its end.
 pub fn run(cli: Cli) -> anyhow::Result<()> {
-    demo::end_with_supervisor()?;
+    demo::exit_with_parent()?;
     match cli.command {
         Command::Demo(options) => demo::run(options),
         Command::Start(command) => start::run(*command).inspect(|()| crate::telemetry::flush()),

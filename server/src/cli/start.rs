@@ -33,7 +33,7 @@ pub fn run(command: StartCommand) -> anyhow::Result<()> {
     logging::start(&command.log)?;
     let settings = command.options.over_file(command.config.as_deref())?.settle()?;
     let (data_dir, runtime) = (settings.data_dir.clone(), runtime()?);
-    let outcome = runtime.block_on(one_node(settings));
+    let outcome = runtime.block_on(run_node(settings));
     match outcome.as_ref().err().and_then(Restart::after) {
         Some(restart) => restart.execute(&data_dir),
         None => outcome,
@@ -55,7 +55,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
+async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
     let mut ending = ShutdownSignals::listen()?;
     // A SQL connection takes two descriptors. The store's files and the other nodes need some hundred.
     let needed = 2 * settings.max_connections as u64 + 500;
@@ -89,19 +89,19 @@ async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
 
 /// Listens for the shutdown signals, SIGTERM and SIGINT.
 pub struct ShutdownSignals {
-    term: tokio::signal::unix::Signal,
+    sigterm: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
 impl ShutdownSignals {
     /// Installs the handlers, so that the signals no longer kill the process.
     pub fn listen() -> std::io::Result<ShutdownSignals> {
-        Ok(ShutdownSignals { term: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(ShutdownSignals { sigterm: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
     /// Completes when one of the signals arrives.
     pub async fn asked(&mut self) {
         tokio::select! {
-            _ = self.term.recv() => {}
+            _ = self.sigterm.recv() => {}
             _ = self.interrupt.recv() => {}
         }
     }

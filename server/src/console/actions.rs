@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
-    login::Viewer,
+    login::LoggedInUser,
     queries,
     reply::{ApiError, Reply, json, read_json},
 };
@@ -38,23 +38,28 @@ enum Action {
 
 /// `POST /api/action`: signals a session, or asks PD to change a store or region. It responds as soon as PD has
 /// accepted the change; the outcome appears later in the event log.
-pub(super) async fn run(State(server): State<Arc<Server>>, viewer: Viewer, body: Body) -> Reply {
+pub(super) async fn run(State(server): State<Arc<Server>>, viewer: LoggedInUser, body: Body) -> Reply {
     let action: Action = read_json(body).await?;
     let pd = server.node.pd_client();
     match action {
-        Action::Cancel { pid } => signal(&server, &viewer, "pg_cancel_backend", pid).await,
-        Action::Terminate { pid } => signal(&server, &viewer, "pg_terminate_backend", pid).await,
+        Action::Cancel { pid } => signal_backend(&server, &viewer, "pg_cancel_backend", pid).await,
+        Action::Terminate { pid } => signal_backend(&server, &viewer, "pg_terminate_backend", pid).await,
         _ if !viewer.is_admin() => Err(ApiError::forbidden("only a superuser may change stores and regions")),
         Action::Drain { store } => change_store(&pd, store, StoreChange::Drain).await,
         Action::Undrain { store } => change_store(&pd, store, StoreChange::Up).await,
         Action::Split { region } => {
-            plan(&pd, Kind::Split(SplitRegionRequest { region_id: region, keys: Vec::new() })).await
+            request_region_change(&pd, Kind::Split(SplitRegionRequest { region_id: region, keys: Vec::new() })).await
         }
         Action::Move { region, from, to } => {
-            plan(&pd, Kind::Move(MovePeerRequest { region_id: region, from_store: from, to_store: to })).await
+            request_region_change(
+                &pd,
+                Kind::Move(MovePeerRequest { region_id: region, from_store: from, to_store: to }),
+            )
+            .await
         }
         Action::TransferLeader { region, to } => {
-            plan(&pd, Kind::TransferLeader(MoveLeaderRequest { region_id: region, to_store: to })).await
+            request_region_change(&pd, Kind::TransferLeader(MoveLeaderRequest { region_id: region, to_store: to }))
+                .await
         }
     }?;
     tracing::info!(user = viewer.identity.user, from = %viewer.identity.address, ?action, "an action of the console");
@@ -63,22 +68,22 @@ pub(super) async fn run(State(server): State<Arc<Server>>, viewer: Viewer, body:
 
 /// Cancels or terminates the session `pid` by calling the SQL `function` as the viewer's role. That function checks the
 /// role's privileges.
-async fn signal(server: &Server, viewer: &Viewer, function: &str, pid: i32) -> Result<(), ApiError> {
-    match queries::value(server, viewer, format!("SELECT {function}({pid})")).await?.as_str() {
+async fn signal_backend(server: &Server, viewer: &LoggedInUser, function: &str, pid: i32) -> Result<(), ApiError> {
+    match queries::query_value(server, viewer, format!("SELECT {function}({pid})")).await?.as_str() {
         "t" => Ok(()),
         _ => Err(ApiError::bad_request(format!("there is no session with the process id {pid}"))),
     }
 }
 
 async fn change_store(pd: &PdClient, store_id: u64, change: StoreChange) -> Result<(), ApiError> {
-    accepted(pd.change_store(StoreChangeRequest { store_id, change: change.into() })).await
+    await_pd_call(pd.change_store(StoreChangeRequest { store_id, change: change.into() })).await
 }
 
-async fn plan(pd: &PdClient, kind: Kind) -> Result<(), ApiError> {
-    accepted(pd.plan(PlanRequest { kind: Some(kind), epoch: None })).await
+async fn request_region_change(pd: &PdClient, kind: Kind) -> Result<(), ApiError> {
+    await_pd_call(pd.plan(PlanRequest { kind: Some(kind), epoch: None })).await
 }
 
-async fn accepted<T>(call: impl Future<Output = Result<T, PdError>>) -> Result<(), ApiError> {
+async fn await_pd_call<T>(call: impl Future<Output = Result<T, PdError>>) -> Result<(), ApiError> {
     match timeout(PD_TIMEOUT, call).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error @ PdError::Refused(_))) => Err(ApiError::bad_request(error)),

@@ -41,7 +41,7 @@ pub(super) fn request_head<'a>(headers: &'a HeaderMap, peer: &Peer) -> RequestHe
     }
 }
 
-fn check(site: &Site, peer: &Peer, request: &Request) -> Result<(), &'static str> {
+fn check_request(site: &Site, peer: &Peer, request: &Request) -> Result<(), &'static str> {
     if site.requires_tls && !peer.tls {
         return Err("this node serves the console over HTTPS only");
     }
@@ -58,7 +58,7 @@ pub async fn protect(
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match check(&site, &peer, &request) {
+    let mut response = match check_request(&site, &peer, &request) {
         Ok(()) => next.run(request).await,
         Err(reason) => ApiError::forbidden(reason).into_response(),
     };

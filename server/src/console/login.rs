@@ -33,7 +33,7 @@ use super::{
     Peer,
     guard::request_head,
     reply::{ApiError, Reply, json, read_json},
-    sql::{self, Identity},
+    sql::{self, SessionIdentity},
 };
 use crate::process::Server;
 
@@ -49,17 +49,17 @@ pub(super) struct Login {
     database: String,
     /// The credential that the user had to prove at login, according to the host-based login rules. If the required
     /// credential changes later, for example by a new password, the login ends.
-    proof: RequiredCredential,
+    required_credential: RequiredCredential,
 }
 
 /// The logged-in SQL role that made a request. As an axum extractor, it refuses the request unless the login is still
 /// valid.
-pub(super) struct Viewer {
+pub(super) struct LoggedInUser {
     pub sql_node: Arc<SqlNode>,
-    pub identity: Identity,
+    pub identity: SessionIdentity,
 }
 
-impl Viewer {
+impl LoggedInUser {
     /// Returns whether the role is a superuser. Returns `false` while the node has no catalog lease, because its cached
     /// roles may then be stale.
     pub fn is_admin(&self) -> bool {
@@ -86,12 +86,12 @@ fn sql_node(server: &Server) -> Result<&Arc<SqlNode>, ApiError> {
     server.sql_listener.sql_node.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
 }
 
-fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
+fn login_request<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
     let certificate = peer.subject.as_ref().map(|subject| subject.name.as_str());
     LoginRequest { user, database, address: peer.address.ip(), tls: peer.tls, certificate }
 }
 
-fn secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {
+fn request_secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {
     Some(Secrets { cookie: head.session_cookie()?, token: head.token? })
 }
 
@@ -109,21 +109,21 @@ impl Login {
         if gateway.lease_age().is_none() {
             return Ok(true);
         }
-        match gateway.proof(&applicant(&self.user, &self.database, peer)).await {
-            Ok(proof) => Ok(proof == self.proof),
+        match gateway.proof(&login_request(&self.user, &self.database, peer)).await {
+            Ok(proof) => Ok(proof == self.required_credential),
             Err(error) if error.sqlstate == SqlState::CANNOT_CONNECT_NOW => Err(error),
             Err(_) => Ok(false),
         }
     }
 }
 
-impl FromRequestParts<Arc<Server>> for Viewer {
+impl FromRequestParts<Arc<Server>> for LoggedInUser {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, server: &Arc<Server>) -> Result<Viewer, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, server: &Arc<Server>) -> Result<LoggedInUser, ApiError> {
         let logged_out = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
         let peer = parts.extensions.get::<Peer>().ok_or_else(logged_out)?;
-        let secrets = secrets(&request_head(&parts.headers, peer)).ok_or_else(logged_out)?;
+        let secrets = request_secrets(&request_head(&parts.headers, peer)).ok_or_else(logged_out)?;
         let login = server.console.logins.lock().get(secrets, SystemClock.now().0).cloned().ok_or_else(logged_out)?;
         let sql_node = sql_node(server)?.clone();
         if !login.is_valid(sql_node.gateway(), peer).await? {
@@ -133,8 +133,9 @@ impl FromRequestParts<Arc<Server>> for Viewer {
                 "the role or its login rule has changed: log in again",
             ));
         }
-        let identity = Identity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
-        Ok(Viewer { sql_node, identity })
+        let identity =
+            SessionIdentity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
+        Ok(LoggedInUser { sql_node, identity })
     }
 }
 
@@ -176,7 +177,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     }
     let sql_node = sql_node(server)?;
     let gateway = sql_node.gateway();
-    let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
+    let proof = gateway.proof(&login_request(&user, &database, peer)).await?;
     if proof != RequiredCredential::None {
         check_password(server, peer, &user, password, proof.clone()).await?;
     }
@@ -184,13 +185,13 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     sql::run(
         server,
         sql_node,
-        &Identity { user: user.clone(), database: database.clone(), address: peer.address },
+        &SessionIdentity { user: user.clone(), database: database.clone(), address: peer.address },
         sql::ConsoleTask::Connect,
     )
     .await?;
     let role_oid = role_oid(gateway, &user).filter(|_| gateway.may_monitor(&user));
     let role_oid = role_oid.ok_or_else(|| ApiError::forbidden("the console needs the privileges of pg_monitor"))?;
-    Ok(Login { user, role_oid, database, proof })
+    Ok(Login { user, role_oid, database, required_credential: proof })
 }
 
 async fn check_password(
@@ -235,15 +236,15 @@ pub(super) async fn log_out(
     headers: HeaderMap,
 ) -> Reply {
     let head = request_head(&headers, &peer);
-    if let Some(secrets) = secrets(&head) {
+    if let Some(secrets) = request_secrets(&head) {
         server.console.logins.lock().remove(secrets);
     }
     Ok(([(header::SET_COOKIE, head.set_cookie(None))], json(&json!({}))?).into_response())
 }
 
 /// `GET /api/session`: who is logged in.
-pub(super) async fn current(viewer: Viewer) -> Reply {
-    let Identity { user, database, .. } = &viewer.identity;
+pub(super) async fn get_session(viewer: LoggedInUser) -> Reply {
+    let SessionIdentity { user, database, .. } = &viewer.identity;
     let version = env!("CARGO_PKG_VERSION");
     json(&json!({ "user": user, "database": database, "admin": viewer.is_admin(), "version": version }))
 }

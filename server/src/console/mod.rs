@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 use web_console::{history::History, logins::Logins, wire::Sample};
 
 pub(crate) use self::snapshots::table_names;
-use self::{guard::Site, login::Login, snapshots::Snapshots};
+use self::{guard::Site, login::Login, snapshots::ClusterSnapshotState};
 use crate::process::Server;
 
 /// The maximum number of SQL sessions that the console opens at once. They do not count towards `--max-connections`.
@@ -56,7 +56,7 @@ pub struct Console {
     /// The time up to which the other nodes' metric samples have been fetched, in milliseconds since 1970. The mutex is
     /// held during a fetch, so that only one runs at a time.
     collected_ms: tokio::sync::Mutex<u64>,
-    snapshots: tokio::sync::Mutex<Snapshots>,
+    snapshots: tokio::sync::Mutex<ClusterSnapshotState>,
     channels: Arc<Channels>,
     sql_sessions: Arc<Semaphore>,
     password_checks: Arc<Semaphore>,
@@ -84,9 +84,9 @@ impl Console {
 
 /// Starts the tasks that record the console's history while the node serves.
 pub fn start_recording(server: &Arc<Server>) {
-    server.tasks.run("console sampler", sampler::measure(server.clone()));
-    server.tasks.run("console collector", sampler::collect_regularly(server.clone()));
-    server.tasks.run("console snapshots", snapshots::refresh_regularly(server.clone()));
+    server.tasks.run("console sampler", sampler::run_local_sampler(server.clone()));
+    server.tasks.run("console collector", sampler::run_remote_collector(server.clone()));
+    server.tasks.run("console snapshots", snapshots::run_refresh_loop(server.clone()));
 }
 
 /// The console's pages and API. The router answers every path that no other route of the port takes.
@@ -95,19 +95,19 @@ pub fn router(server: &Server) -> Router<Arc<Server>> {
     Router::new()
         .route("/api/login", post(login::log_in))
         .route("/api/logout", post(login::log_out))
-        .route("/api/session", get(login::current))
-        .route("/api/cluster", get(views::cluster))
-        .route("/api/region", get(views::region))
-        .route("/api/heat_map", get(views::heat_map))
-        .route("/api/charts", get(views::charts))
-        .route("/api/attention", get(views::attention))
-        .route("/api/tables", get(queries::tables))
-        .route("/api/sizes", get(queries::sizes))
-        .route("/api/sessions", get(queries::sessions))
-        .route("/api/statements", get(queries::statements))
-        .route("/api/jobs", get(queries::jobs))
-        .route("/api/replication", get(views::replication))
-        .route("/api/plan", post(queries::plan))
+        .route("/api/session", get(login::get_session))
+        .route("/api/cluster", get(views::get_cluster))
+        .route("/api/region", get(views::get_region))
+        .route("/api/heat_map", get(views::get_heat_map))
+        .route("/api/charts", get(views::get_charts))
+        .route("/api/attention", get(views::get_problems))
+        .route("/api/tables", get(queries::get_tables))
+        .route("/api/sizes", get(queries::get_sizes))
+        .route("/api/sessions", get(queries::get_sessions))
+        .route("/api/statements", get(queries::get_statements))
+        .route("/api/jobs", get(queries::get_jobs))
+        .route("/api/replication", get(views::get_replication))
+        .route("/api/plan", post(queries::explain_statement))
         .route("/api/action", post(actions::run))
         .fallback(guard::asset)
         .layer(middleware::from_fn_with_state(site, guard::protect))

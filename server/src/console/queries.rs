@@ -7,9 +7,9 @@ use serde::Deserialize;
 use web_console::attention::{Activity, LOCK_WAIT_SECONDS, TRANSACTION_MINUTES};
 
 use super::{
-    login::Viewer,
+    login::LoggedInUser,
     reply::{ApiError, Reply, json, json_text, parameter, read_json},
-    sql::{self, ConsoleTask, Identity},
+    sql::{self, ConsoleTask, SessionIdentity},
 };
 use crate::process::Server;
 
@@ -79,22 +79,22 @@ const COMMANDS: &str = "\
     LEFT JOIN pg_class c ON c.oid = relid ORDER BY pid";
 
 /// Runs a query that returns one value.
-pub(super) async fn value(server: &Server, viewer: &Viewer, query: String) -> Result<String, ApiError> {
+pub(super) async fn query_value(server: &Server, viewer: &LoggedInUser, query: String) -> Result<String, ApiError> {
     Ok(sql::run(server, &viewer.sql_node, &viewer.identity, ConsoleTask::Query(query)).await?.concat())
 }
 
 /// Answers with a JSON object that has the rows of each query under the query's name.
-async fn lists(server: &Server, viewer: &Viewer, queries: &[(&str, &str)]) -> Reply {
+async fn query_lists(server: &Server, viewer: &LoggedInUser, queries: &[(&str, &str)]) -> Reply {
     let member = |(name, query): &(&str, &str)| {
         format!("'{name}', (SELECT coalesce(json_agg(r), '[]') FROM ({query} LIMIT {ROWS_MAX}) r)")
     };
     let members = Vec::from_iter(queries.iter().map(member)).join(", ");
-    value(server, viewer, format!("SELECT json_build_object({members})")).await.map(json_text)
+    query_value(server, viewer, format!("SELECT json_build_object({members})")).await.map(json_text)
 }
 
 /// Moves the viewer to the database in the URL's parameter `database`, if there is one. Only a superuser may leave the
 /// database of the login, because the login rules were checked for that one alone.
-fn in_requested_database(mut viewer: Viewer, uri: &Uri) -> Result<Viewer, ApiError> {
+fn in_requested_database(mut viewer: LoggedInUser, uri: &Uri) -> Result<LoggedInUser, ApiError> {
     if let Some(database) = parameter::<String>(uri, "database") {
         if database != viewer.identity.database && !viewer.is_admin() {
             return Err(ApiError::forbidden("log in to that database to see its tables"));
@@ -105,14 +105,14 @@ fn in_requested_database(mut viewer: Viewer, uri: &Uri) -> Result<Viewer, ApiErr
 }
 
 /// `GET /api/tables?database=NAME`: returns the counters of all databases, and of the tables and indexes of one.
-pub(super) async fn tables(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+pub(super) async fn get_tables(State(server): State<Arc<Server>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     let viewer = in_requested_database(viewer, &uri)?;
-    lists(&server, &viewer, &[("databases", DATABASES), ("tables", TABLES), ("indexes", INDEXES)]).await
+    query_lists(&server, &viewer, &[("databases", DATABASES), ("tables", TABLES), ("indexes", INDEXES)]).await
 }
 
-/// `GET /api/sizes?database=NAME`: returns the sizes of what [`tables`] lists. It is a request of its own, because the
+/// `GET /api/sizes?database=NAME`: returns the sizes of what [`get_tables`] lists. It is a request of its own, because the
 /// stores read small tables to measure them.
-pub(super) async fn sizes(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+pub(super) async fn get_sizes(State(server): State<Arc<Server>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     let viewer = in_requested_database(viewer, &uri)?;
     let measure = |function: &str, query: &str| {
         format!("SELECT oid, {function}(oid::oid) AS bytes FROM ({query} LIMIT {ROWS_MAX}) l")
@@ -120,17 +120,17 @@ pub(super) async fn sizes(State(server): State<Arc<Server>>, viewer: Viewer, uri
     let databases = measure("pg_database_size", DATABASES);
     let (tables, indexes) = (measure("pg_table_size", TABLES), measure("pg_table_size", INDEXES));
     let queries = [("databases", databases.as_str()), ("tables", tables.as_str()), ("indexes", indexes.as_str())];
-    lists(&server, &viewer, &queries).await
+    query_lists(&server, &viewer, &queries).await
 }
 
 /// `GET /api/sessions`: returns the SQL sessions and their lock waits.
-pub(super) async fn sessions(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
-    lists(&server, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
+pub(super) async fn get_sessions(State(server): State<Arc<Server>>, viewer: LoggedInUser) -> Reply {
+    query_lists(&server, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
 }
 
 /// `GET /api/statements?search=TEXT`: returns the statistics of the statements whose text, role or database contains
 /// `TEXT` in any case, sorted by total time.
-pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+pub(super) async fn get_statements(State(server): State<Arc<Server>>, viewer: LoggedInUser, uri: Uri) -> Reply {
     // In hexadecimal, the text cannot end its literal, whatever the role's settings are.
     let search = hex::encode(parameter::<String>(&uri, "search").unwrap_or_default());
     let query = format!(
@@ -138,16 +138,16 @@ pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer
          WHERE strpos(lower(concat_ws(' ', query, role, datname)), lower(convert_from(decode('{search}', 'hex'), 'UTF8'))) > 0 \
          ORDER BY total_ms DESC"
     );
-    lists(&server, &viewer, &[("statements", query.as_str())]).await
+    query_lists(&server, &viewer, &[("statements", query.as_str())]).await
 }
 
 /// `GET /api/jobs`: returns the background jobs, and the progress of long SQL commands.
-pub(super) async fn jobs(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
-    lists(&server, &viewer, &[("jobs", JOBS), ("commands", COMMANDS)]).await
+pub(super) async fn get_jobs(State(server): State<Arc<Server>>, viewer: LoggedInUser) -> Reply {
+    query_lists(&server, &viewer, &[("jobs", JOBS), ("commands", COMMANDS)]).await
 }
 
 /// Counts the sessions and jobs that need attention.
-pub(super) async fn activity(server: &Server, viewer: &Viewer) -> Result<Activity, ApiError> {
+pub(super) async fn attention_counts(server: &Server, viewer: &LoggedInUser) -> Result<Activity, ApiError> {
     let query = format!(
         "SELECT json_build_object(\
            'blocked', count(*) FILTER (WHERE wait_event_type = 'Lock' \
@@ -156,7 +156,7 @@ pub(super) async fn activity(server: &Server, viewer: &Viewer) -> Result<Activit
            'failing_jobs', (SELECT count(*) FROM flaredb.jobs WHERE state = 'retrying')) \
          FROM pg_stat_activity"
     );
-    serde_json::from_str(&value(server, viewer, query).await?).map_err(ApiError::unavailable)
+    serde_json::from_str(&query_value(server, viewer, query).await?).map_err(ApiError::unavailable)
 }
 
 /// Identifies a row of `flaredb.statements`. The browser asks for a plan with this key, and never sends SQL text.
@@ -180,7 +180,7 @@ struct Statement {
 /// Planning evaluates immutable functions, which the statement's author may have written. So the plan is made under the
 /// author's role, never under the viewer's. A plan can contain the results of those functions, so only the author's
 /// role and superusers may see it.
-pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body: Body) -> Reply {
+pub(super) async fn explain_statement(State(server): State<Arc<Server>>, viewer: LoggedInUser, body: Body) -> Reply {
     let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
     let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
     let lookup = format!(
@@ -189,13 +189,13 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
          WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"
     );
     let Statement { role, database, query, search_path } =
-        serde_json::from_str(&value(&server, &viewer, lookup).await?)
+        serde_json::from_str(&query_value(&server, &viewer, lookup).await?)
             .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
     if role != viewer.identity.user && !viewer.is_admin() {
         return Err(ApiError::forbidden("only superusers and the statement's own role see its plan"));
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
-    let author = Identity { user: role, database, address: viewer.identity.address };
+    let author = SessionIdentity { user: role, database, address: viewer.identity.address };
     // Report all errors as status 400. EXPLAIN runs as the role that issued the statement. If that role cannot log in,
     // the browser would mistake the resulting status 401 for the end of its own login.
     let lines = sql::run(&server, &viewer.sql_node, &author, ConsoleTask::Plan { statement: query, search_path }).await;

@@ -32,7 +32,7 @@ const CONCURRENT_CALLS: usize = 32;
 
 /// A reading of this node's cumulative counters. A chart sample is the difference between two readings.
 struct CounterReading {
-    at: Instant,
+    taken_at: Instant,
     statements: u64,
     errors: u64,
     /// The number of statements in each latency bucket. The last entry counts those above the highest bound.
@@ -49,7 +49,7 @@ impl CounterReading {
         let cumulative = histogram.get_bucket().iter().map(|bucket| bucket.get_cumulative_count());
         let cumulative = cumulative.chain([histogram.get_sample_count()]);
         CounterReading {
-            at: SystemClock.now(),
+            taken_at: SystemClock.now(),
             statements: counters.statements.load(Ordering::Relaxed),
             errors: counters.errors.load(Ordering::Relaxed),
             latency_counts: cumulative
@@ -61,10 +61,10 @@ impl CounterReading {
     }
 
     /// Returns a chart sample that holds the increase of each counter since the reading `before`.
-    fn since(&self, before: &CounterReading) -> Sample {
+    fn sample_since(&self, before: &CounterReading) -> Sample {
         let growth = |(now, before): (&u64, &u64)| u32::try_from(now.saturating_sub(*before)).unwrap_or(u32::MAX);
         Sample {
-            interval_ms: self.at.since(before.at).as_millis() as u64,
+            interval_ms: self.taken_at.since(before.taken_at).as_millis() as u64,
             statements: self.statements.saturating_sub(before.statements),
             errors: self.errors.saturating_sub(before.errors),
             latency_counts: self.latency_counts.iter().zip(&before.latency_counts).map(growth).collect(),
@@ -82,7 +82,7 @@ fn written_bytes() -> Option<u64> {
 }
 
 /// Takes a sample of this node at each multiple of [`SAMPLE_MS`], until the node drains.
-pub(super) async fn measure(server: Arc<Server>) {
+pub(super) async fn run_local_sampler(server: Arc<Server>) {
     let cpu = cpu_probe();
     let mut before = CounterReading::read(&server, &cpu);
     while server.sql_listener.phase() == Phase::Serving {
@@ -96,7 +96,7 @@ pub(super) async fn measure(server: Arc<Server>) {
             resident_bytes: memory::resident_bytes() as u64,
             memory_limit_bytes: server.settings.memory.bytes() as u64,
             disk_available_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
-            ..totals.since(&before)
+            ..totals.sample_since(&before)
         };
         before = totals;
         if let Some(store) = server.node.store() {
@@ -108,16 +108,16 @@ pub(super) async fn measure(server: Arc<Server>) {
 }
 
 /// Collects the samples of the other nodes until this node drains.
-pub(super) async fn collect_regularly(server: Arc<Server>) {
+pub(super) async fn run_remote_collector(server: Arc<Server>) {
     while server.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(COLLECT_PAUSE).await;
-        collect(&server).await;
+        collect_remote_samples(&server).await;
     }
 }
 
 /// Fetches the other nodes' new metric samples, at most once per sampling interval. Returns the sampling time up to
 /// which samples were fetched, in milliseconds since 1970.
-pub(super) async fn collect(server: &Server) -> u64 {
+pub(super) async fn collect_remote_samples(server: &Server) -> u64 {
     let mut collected_ms = server.console.collected_ms.lock().await;
     let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
     if *collected_ms != due_ms {

@@ -28,40 +28,40 @@ const PD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The latest snapshot of the cluster's stores and regions, with the event log and heat map built from all snapshots so
 /// far.
 #[derive(Default)]
-pub(super) struct Snapshots {
+pub(super) struct ClusterSnapshotState {
     pub latest: Arc<Snapshot>,
     /// Why the last attempt to fetch a snapshot failed.
     pub error: Option<String>,
     pub events: EventLog,
     pub heat_map: HeatMap,
-    attempted: Option<Instant>,
+    last_attempt: Option<Instant>,
 }
 
 /// Locks and returns the cluster snapshot state. First fetches a new snapshot from PD if the latest one is too old.
-pub(super) async fn current(server: &Server) -> MutexGuard<'_, Snapshots> {
+pub(super) async fn lock_current(server: &Server) -> MutexGuard<'_, ClusterSnapshotState> {
     // Refresh 10 % early. Otherwise a page that polls at exactly the refresh interval would get a new snapshot only
     // every second time.
-    refreshed(server, |snapshot| snapshot.refresh_ms() * 9 / 10).await
+    refresh_if_stale(server, |snapshot| snapshot.refresh_ms() * 9 / 10).await
 }
 
 /// Keeps the heat map and the events up to date while no console is open.
-pub(super) async fn refresh_regularly(server: Arc<Server>) {
+pub(super) async fn run_refresh_loop(server: Arc<Server>) {
     loop {
         SystemClock.sleep(Duration::from_millis(COLUMN_MS - SystemClock.wall_ms() % COLUMN_MS)).await;
         if server.sql_listener.phase() != Phase::Serving {
             return;
         }
-        drop(refreshed(&server, |snapshot| snapshot.background_refresh_ms() - COLUMN_MS / 2).await);
+        drop(refresh_if_stale(&server, |snapshot| snapshot.background_refresh_ms() - COLUMN_MS / 2).await);
     }
 }
 
-async fn refreshed(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGuard<'_, Snapshots> {
+async fn refresh_if_stale(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGuard<'_, ClusterSnapshotState> {
     let mut state = server.console.snapshots.lock().await;
     let age_max = Duration::from_millis(age_max_ms(&state.latest));
-    if state.attempted.is_some_and(|attempted| SystemClock.now().since(attempted) < age_max) {
+    if state.last_attempt.is_some_and(|attempted| SystemClock.now().since(attempted) < age_max) {
         return state;
     }
-    match fetch(server).await {
+    match fetch_snapshot(server).await {
         Ok((snapshot, _)) if snapshot.is_incomplete(&state.latest) => state.error = None,
         Ok((snapshot, operators)) => {
             state.events.record(&snapshot, &operators);
@@ -70,7 +70,7 @@ async fn refreshed(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGu
         }
         Err(reason) => state.error = Some(reason),
     }
-    state.attempted = Some(SystemClock.now());
+    state.last_attempt = Some(SystemClock.now());
     state
 }
 
@@ -78,7 +78,7 @@ async fn with_timeout<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> 
     timeout(PD_TIMEOUT, call).await.map_err(|_| "PD does not answer")?.map_err(|error| error.to_string())
 }
 
-async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
+async fn fetch_snapshot(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
     let gateway = server.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
     let pd = server.node.pd_client();
     let status = with_timeout(pd.cluster_status()).await?;

@@ -40,7 +40,7 @@ const SETTINGS: [(&str, &str); 6] = [
 
 /// The role, database and client address with which the console opens a SQL session.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
+pub(super) struct SessionIdentity {
     pub user: String,
     pub database: String,
     pub address: SocketAddr,
@@ -66,7 +66,7 @@ pub(super) enum ConsoleTask {
 pub(super) async fn run(
     server: &Server,
     sql_node: &Arc<SqlNode>,
-    identity: &Identity,
+    identity: &SessionIdentity,
     work: ConsoleTask,
 ) -> Result<Vec<String>, ApiError> {
     let settings = match &work {
@@ -87,7 +87,7 @@ pub(super) async fn run(
         let (sql_node, (sender, result)) = (sql_node.clone(), oneshot::channel());
         // Run the session in its own task, so that it is closed properly even if the browser disconnects.
         server.tasks.run("console SQL", async move {
-            let result = SessionThread::default().run(in_session(sql_node, startup, work).boxed()).await;
+            let result = SessionThread::default().run(run_in_session(sql_node, startup, work).boxed()).await;
             drop((permit, sender.send(result)));
         });
         Ok(result.await.map_err(|_| ApiError::unavailable("the SQL session ended without an answer"))??)
@@ -95,13 +95,13 @@ pub(super) async fn run(
     timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| ApiError::unavailable("SQL did not answer in time"))?
 }
 
-async fn in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask) -> SqlResult<Vec<String>> {
+async fn run_in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask) -> SqlResult<Vec<String>> {
     let mut session = sql_node.connect(startup)?;
     let database = session.backend().database.id;
     let work = async move {
         let result = match work {
             ConsoleTask::Connect => Ok(Vec::new()),
-            ConsoleTask::Query(query) => fetch(&mut session, &query).await,
+            ConsoleTask::Query(query) => query_values(&mut session, &query).await,
             ConsoleTask::Plan { statement, .. } => explain(&mut session, &statement).await,
         };
         session.close().await;
@@ -110,7 +110,7 @@ async fn in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask)
     user_types::in_session(database, work.boxed()).await
 }
 
-async fn fetch(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
+async fn query_values(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
     session.simple(query).boxed().await?;
     read_values(session).await
 }
@@ -140,7 +140,7 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
 /// after EXPLAIN's option list. The transaction is also read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
     prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
-    fetch(session, "BEGIN READ ONLY").await?;
+    query_values(session, "BEGIN READ ONLY").await?;
     let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
     session.bind("", PREPARED_NAME, &[], vec![None; parameters], &[]).boxed().await?;
     session.execute("", 0, false).boxed().await?;

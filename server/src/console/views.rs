@@ -22,7 +22,7 @@ use web_console::{
 };
 
 use super::{
-    login::Viewer,
+    login::LoggedInUser,
     queries,
     reply::{ApiError, Reply, json, parameter},
     sampler, snapshots,
@@ -45,8 +45,8 @@ struct ClusterReply<'a> {
 
 /// `GET /api/cluster?known=AT_MS`: returns the stores, regions and events. They are omitted if `known` is the time of
 /// the latest snapshot.
-pub(super) async fn cluster(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
-    let state = snapshots::current(&server).await;
+pub(super) async fn get_cluster(State(server): State<Arc<Server>>, _: LoggedInUser, uri: Uri) -> Reply {
+    let state = snapshots::lock_current(&server).await;
     let is_new = parameter(&uri, "known") != Some(state.latest.at_ms);
     json(&ClusterReply {
         snapshot: is_new.then_some(&*state.latest),
@@ -57,15 +57,15 @@ pub(super) async fn cluster(State(server): State<Arc<Server>>, _: Viewer, uri: U
 }
 
 /// `GET /api/region?id=ID`: returns a region's start and end keys, its tables, and its placement violations.
-pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
-    let (snapshot, id) = (snapshots::current(&server).await.latest.clone(), parameter(&uri, "id"));
+pub(super) async fn get_region(State(server): State<Arc<Server>>, viewer: LoggedInUser, uri: Uri) -> Reply {
+    let (snapshot, id) = (snapshots::lock_current(&server).await.latest.clone(), parameter(&uri, "id"));
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
     let tables = snapshots::table_names(&viewer.sql_node.gateway().known_catalog());
     let catalog = viewer.catalog()?;
     json(&json!({
-        "start": border(&catalog, &region.range.start),
-        "end": border(&catalog, &region.range.end),
+        "start": format_boundary(&catalog, &region.range.start),
+        "end": format_boundary(&catalog, &region.range.end),
         "tables": Vec::from_iter(tables.within(&region.range).take(REGION_TABLES_MAX)),
         "violations": region.violations,
     }))
@@ -73,7 +73,7 @@ pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, ur
 
 /// Formats a region boundary as `flaredb.regions` shows it, or in hexadecimal if the key belongs to no table of the
 /// viewer's catalog.
-fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
+fn format_boundary(catalog: &CatalogSnapshot, key: &[u8]) -> String {
     let prefix = |storage_id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, storage_id);
     match catalog.tables().find(|table| key.starts_with(&prefix(table.storage_id))) {
         Some(table) if key.len() <= keyspace::PREFIX_LEN => format!("start of {}", table.name),
@@ -84,14 +84,17 @@ fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
 }
 
 /// `GET /api/heat_map`: returns the load on each region over the last hour.
-pub(super) async fn heat_map(State(server): State<Arc<Server>>, _: Viewer) -> Reply {
-    let state = snapshots::current(&server).await;
+pub(super) async fn get_heat_map(State(server): State<Arc<Server>>, _: LoggedInUser) -> Reply {
+    let state = snapshots::lock_current(&server).await;
     json(&state.heat_map.grid(&state.latest))
 }
 
 /// `GET /api/charts?names=NAME,NAME&window_ms=N&width=PIXELS`: returns the named charts, rendered as SVG.
-pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
-    let window = Window::new(sampler::collect(&server).await, parameter(&uri, "window_ms").unwrap_or(RETENTION_MS));
+pub(super) async fn get_charts(State(server): State<Arc<Server>>, _: LoggedInUser, uri: Uri) -> Reply {
+    let window = Window::new(
+        sampler::collect_remote_samples(&server).await,
+        parameter(&uri, "window_ms").unwrap_or(RETENTION_MS),
+    );
     let names: String = parameter(&uri, "names").unwrap_or_default();
     let charts: Option<Vec<_>> = {
         let history = server.console.history.lock();
@@ -105,7 +108,7 @@ pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Ur
 
 /// `GET /api/replication`: returns the replication slots, the subscriptions and the backup schedule. The error of a
 /// subscription may hold rows, so only superusers see its text.
-pub(super) async fn replication(viewer: Viewer) -> Reply {
+pub(super) async fn get_replication(viewer: LoggedInUser) -> Reply {
     let mut status = replication_status::fetch(viewer.sql_node.gateway()).await?;
     if !viewer.is_admin() {
         status
@@ -118,15 +121,15 @@ pub(super) async fn replication(viewer: Viewer) -> Reply {
 }
 
 /// `GET /api/attention`: returns the cluster's current problems, the most urgent first.
-pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
+pub(super) async fn get_problems(State(server): State<Arc<Server>>, viewer: LoggedInUser) -> Reply {
     let activity = match viewer.sql_node.gateway().lease_age() {
-        Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),
+        Some(_) => queries::attention_counts(&server, &viewer).await.map_err(|error| error.message),
         None => Err("this node is cut off from PD".to_owned()),
     };
     // Where SQL does not answer, that is already a finding.
     let replication =
         if activity.is_ok() { replication_status::fetch(viewer.sql_node.gateway()).await.ok() } else { None };
-    let state = snapshots::current(&server).await;
+    let state = snapshots::lock_current(&server).await;
     let mut findings = attention::findings(&state.latest, &server.console.history.lock(), activity);
     findings.extend(replication.unwrap_or_default().findings());
     if state.error.is_some() {

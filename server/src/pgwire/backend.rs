@@ -40,7 +40,7 @@ impl Backend<'_> {
     }
     /// Appends ParameterStatus, the value of a setting that drivers track.
     pub fn parameter_status(&mut self, name: &str, value: &str) {
-        self.message(ParameterStatus::new(text(name), text(value)));
+        self.message(ParameterStatus::new(replace_nul_bytes(name), replace_nul_bytes(value)));
     }
     /// Appends BackendKeyData: the process id and the secret (4 to 256 bytes) that a CancelRequest must carry.
     pub fn key_data(&mut self, pid: u32, secret: Bytes) {
@@ -80,11 +80,11 @@ impl Backend<'_> {
             (b'c', object.column.as_deref()),
             (b'd', object.data_type.as_deref()),
             (b'n', object.constraint.as_deref()),
-            (b'R', routine(report)),
+            (b'R', error_routine(report)),
         ];
         let present_fields =
             fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(|v| !v.is_empty())?)));
-        let fields = present_fields.map(|(field, value)| (field, text(value))).collect();
+        let fields = present_fields.map(|(field, value)| (field, replace_nul_bytes(value))).collect();
         match report.severity {
             Severity::Error | Severity::Fatal => self.message(ErrorResponse::new(fields)),
             _ => self.message(NoticeResponse::new(fields)),
@@ -95,7 +95,7 @@ impl Backend<'_> {
         let describe = |field: &Field| {
             let (type_oid, type_mod) = field.wire_type();
             FieldDescription::new(
-                text(&field.name),
+                replace_nul_bytes(&field.name),
                 field.table_oid as i32,
                 field.column_id,
                 type_oid,
@@ -114,7 +114,7 @@ impl Backend<'_> {
     pub fn data_row<E>(&mut self, body: impl FnOnce(&mut BytesMut) -> Result<(), E>) -> Result<(), E> {
         let at = self.0.len();
         let mut result = Ok(());
-        self.in_place(MESSAGE_TYPE_BYTE_DATA_ROW, |b| result = body(b));
+        self.write_message(MESSAGE_TYPE_BYTE_DATA_ROW, |b| result = body(b));
         if result.is_err() {
             self.0.truncate(at);
         }
@@ -122,7 +122,7 @@ impl Backend<'_> {
     }
     /// Appends NotificationResponse for a NOTIFY from the session `pid`.
     pub fn notification(&mut self, pid: u32, channel: &str, payload: &str) {
-        self.message(NotificationResponse::new(pid as i32, text(channel), text(payload)));
+        self.message(NotificationResponse::new(pid as i32, replace_nul_bytes(channel), replace_nul_bytes(payload)));
     }
     /// Appends CommandComplete with the command tag.
     pub fn command_complete(&mut self, tag: String) {
@@ -138,18 +138,18 @@ impl Backend<'_> {
     }
     /// Appends FunctionCallResponse. `value` holds the result's length, or -1 for NULL, and its bytes.
     pub fn function_result(&mut self, value: &[u8]) {
-        self.in_place(b'V', |b| b.put_slice(value));
+        self.write_message(b'V', |b| b.put_slice(value));
     }
     /// Appends CopyData for COPY TO STDOUT.
     pub fn copy_data(&mut self, data: &[u8]) {
-        self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));
+        self.write_message(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));
     }
     /// Appends CopyData whose content `body` writes.
     pub fn copy_data_with(&mut self, body: impl FnOnce(&mut BytesMut)) {
-        self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, body);
+        self.write_message(MESSAGE_TYPE_BYTE_COPY_DATA, body);
     }
 
-    fn in_place(&mut self, kind: u8, body: impl FnOnce(&mut BytesMut)) {
+    fn write_message(&mut self, kind: u8, body: impl FnOnce(&mut BytesMut)) {
         self.0.put_u8(kind);
         let at = self.0.len();
         self.0.put_i32(0);
@@ -160,7 +160,7 @@ impl Backend<'_> {
 }
 
 /// Replaces zero bytes by spaces, because the protocol's strings are zero-terminated.
-fn text(text: &str) -> String {
+fn replace_nul_bytes(text: &str) -> String {
     match text.as_bytes().contains(&0) {
         true => text.replace('\0', " "),
         false => text.to_owned(),
@@ -169,7 +169,7 @@ fn text(text: &str) -> String {
 
 /// Returns the ErrorResponse field "routine" for the one error where drivers need it. pgjdbc and asyncpg read it to
 /// detect a stale prepared statement, which they then prepare again.
-fn routine(report: &Report) -> Option<&'static str> {
+fn error_routine(report: &Report) -> Option<&'static str> {
     (report.message == "cached plan must not change result type").then_some("RevalidateCachedQuery")
 }
 

@@ -47,12 +47,12 @@ use crate::telemetry;
 
 /// The message loop of one SQL connection: the client's socket, its session, and the protocol state.
 pub struct Connection<'a, S> {
-    wire: &'a mut MessageStream<S>,
+    stream: &'a mut MessageStream<S>,
     session: Session,
     keepalive: Keepalive,
     phase: watch::Receiver<Phase>,
     /// Whether an extended-protocol message has failed, so that messages are skipped until Sync.
-    skipping: bool,
+    ignore_till_sync: bool,
     /// Whether the last message sent was ReadyForQuery.
     at_rest: bool,
     counters: &'a Counters,
@@ -103,13 +103,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         phase: watch::Receiver<Phase>,
         counters: &'a Counters,
     ) -> Self {
-        Connection { wire, session, keepalive, phase, skipping: false, at_rest: false, counters }
+        Connection { stream: wire, session, keepalive, phase, ignore_till_sync: false, at_rest: false, counters }
     }
 
     /// Handles messages until the client leaves, the connection breaks or the node shuts down. If an error ends the
     /// connection, it is written to the output buffer, and the caller must flush it.
     pub async fn run(mut self) {
-        self.ready();
+        self.write_ready_for_query();
         let end = loop {
             if let Err(end) = self.handle_message().await {
                 break end;
@@ -124,7 +124,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             self.session.count_abnormal_end(report.as_ref());
         }
         if let Some(report) = report {
-            self.wire.say().report(&report);
+            self.stream.say().report(&report);
         }
         self.session.close().await;
     }
@@ -137,16 +137,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
         let (kind, is_extended) = (frame.kind(), frame.is_extended());
-        if kind == b'F' && !self.skipping {
-            return Box::pin(self.function_call(frame)).await;
+        if kind == b'F' && !self.ignore_till_sync {
+            return Box::pin(self.handle_function_call(frame)).await;
         }
-        if self.skipping && !matches!(kind, b'S' | b'X') {
+        if self.ignore_till_sync && !matches!(kind, b'S' | b'X') {
             return Ok(());
         }
-        let done = match self.check_kind(kind).and_then(|()| self.decode(frame)) {
+        let done = match self.check_message_type(kind).and_then(|()| self.decode(frame)) {
             Ok(message) => {
                 let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
-                done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into()))
+                done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into()))
             }
             Err(malformed) => Err(malformed),
         };
@@ -154,19 +154,19 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             Err(MessageError::Statement(error)) => {
                 self.session.fail_message(is_extended);
                 Box::pin(self.session.await_lock_release()).await;
-                self.statement_failed(is_extended, error)?;
+                self.handle_statement_error(is_extended, error)?;
             }
             Err(end) => return Err(end),
             Ok(()) => {}
         }
         if matches!(kind, b'Q' | b'S') {
-            self.ready();
+            self.write_ready_for_query();
         }
-        Ok(self.wire.relieve().await?)
+        Ok(self.stream.relieve().await?)
     }
 
     /// Fails with 08P01 if this is a replication connection, and takes no messages of this type.
-    fn check_kind(&self, kind: u8) -> Result<(), MessageError> {
+    fn check_message_type(&self, kind: u8) -> Result<(), MessageError> {
         if self.session.backend().is_walsender() { Ok(replication::check_message(kind)?) } else { Ok(()) }
     }
 
@@ -176,7 +176,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     async fn next_message(&mut self) -> Result<Frame, MessageError> {
         let at_rest = std::mem::take(&mut self.at_rest);
-        if let Some(frame) = self.wire.buffered()? {
+        if let Some(frame) = self.stream.buffered()? {
             return Ok(frame);
         }
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
@@ -193,30 +193,30 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         loop {
             tokio::select! {
                 biased;
-                message = self.wire.message() => return message?.ok_or(MessageError::Disconnection),
+                message = self.stream.message() => return message?.ok_or(MessageError::Disconnection),
                 _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
-                () = backend.told(), if outside_transaction && !self.skipping => {}
+                () = backend.told(), if outside_transaction && !self.ignore_till_sync => {}
                 error = &mut idle => return Err(MessageError::Statement(error)),
             }
-            self.notifications();
-            self.wire.flush().await?;
+            self.write_notifications();
+            self.stream.flush().await?;
         }
     }
 
     /// Writes the pending LISTEN notifications. Call it only outside a transaction.
-    fn notifications(&mut self) {
+    fn write_notifications(&mut self) {
         for notification in self.session.backend().take_notifications() {
-            match self.wire.encoding.encode(notification.payload.as_bytes()) {
-                Ok(_) => self.wire.say().notification(notification.pid, &notification.channel, &notification.payload),
+            match self.stream.encoding.encode(notification.payload.as_bytes()) {
+                Ok(_) => self.stream.say().notification(notification.pid, &notification.channel, &notification.payload),
                 Err(error) => {
-                    self.wire.say().report(&SqlError::from(error).with_severity(catalog::error::Severity::Warning))
+                    self.stream.say().report(&SqlError::from(error).with_severity(catalog::error::Severity::Warning))
                 }
             }
         }
     }
 
-    fn statement_failed(&mut self, is_extended: bool, error: SqlError) -> Result<(), MessageError> {
+    fn handle_statement_error(&mut self, is_extended: bool, error: SqlError) -> Result<(), MessageError> {
         if error.severity == catalog::error::Severity::Fatal {
             return Err(MessageError::Statement(error));
         }
@@ -225,10 +225,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
         self.counters.errors.fetch_add(1, Ordering::Relaxed);
         self.session.count_error(&error);
-        self.notices();
-        self.wire.say().report(&error);
-        self.wire.flush_before_read();
-        self.skipping = is_extended;
+        self.write_notices();
+        self.stream.say().report(&error);
+        self.stream.flush_before_read();
+        self.ignore_till_sync = is_extended;
         Ok(())
     }
 
@@ -239,23 +239,23 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                     return Ok(());
                 }
                 let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
-                let done = self.simple(&query.query).instrument(span.clone()).await;
-                return self.observe(None, began, span, done);
+                let done = self.run_simple_query(&query.query).instrument(span.clone()).await;
+                return self.record_statement(None, began, span, done);
             }
             PgWireFrontendMessage::Parse(parse) => {
                 self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
-                self.wire.say().message(ParseComplete::new());
+                self.stream.say().message(ParseComplete::new());
             }
             PgWireFrontendMessage::Bind(bind) => {
                 self.bind(bind).await?;
-                self.wire.say().message(BindComplete::new());
+                self.stream.say().message(BindComplete::new());
             }
             PgWireFrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
                 self.describe_statement(name_or_unnamed(&describe.name)).await?;
             }
             PgWireFrontendMessage::Describe(portal) => {
                 let fields = self.session.describe_portal(name_or_unnamed(&portal.name)).await?;
-                self.fields(fields.as_deref())?;
+                self.write_row_description(fields.as_deref())?;
             }
             // A negative limit means none, as in PostgreSQL.
             PgWireFrontendMessage::Execute(portal) => {
@@ -266,11 +266,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                     TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(name_or_unnamed(&close.name)),
                     _ => self.session.close_portal(name_or_unnamed(&close.name)),
                 }
-                self.wire.say().message(CloseComplete::new());
+                self.stream.say().message(CloseComplete::new());
             }
-            PgWireFrontendMessage::Flush(_) => self.wire.flush_before_read(),
+            PgWireFrontendMessage::Flush(_) => self.stream.flush_before_read(),
             PgWireFrontendMessage::Sync(_) => {
-                self.skipping = false;
+                self.ignore_till_sync = false;
                 self.session.sync().await?;
             }
             // Ignore the remaining data of a COPY that has already failed; the client sees the error when it reads.
@@ -285,88 +285,88 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Handles a FunctionCall message, which ends with ReadyForQuery like a Query. An error ends the connection.
-    async fn function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
-        let done = AssertUnwindSafe(pin!(self.call(frame))).catch_unwind().await;
-        match done.unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic).into())) {
+    async fn handle_function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        let done = AssertUnwindSafe(pin!(self.run_function_call(frame))).catch_unwind().await;
+        match done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into())) {
             Err(MessageError::Statement(error)) => {
                 self.session.fail_message(false);
                 self.session.await_lock_release().await;
-                self.statement_failed(false, error)?;
+                self.handle_statement_error(false, error)?;
             }
             other => other?,
         }
-        self.ready();
-        Ok(self.wire.relieve().await?)
+        self.write_ready_for_query();
+        Ok(self.stream.relieve().await?)
     }
 
-    async fn call(&mut self, frame: Frame) -> Result<(), MessageError> {
-        self.check_kind(frame.kind())?;
+    async fn run_function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        self.check_message_type(frame.kind())?;
         let super::guard::FunctionCall { function, formats: codes, arguments, result_format } =
             frame.function_call()?;
-        let (formats, result_format) = (formats(&codes)?, Format::from_code(result_format)?);
+        let (formats, result_format) = (parse_formats(&codes)?, Format::from_code(result_format)?);
         let value =
             self.session.function_call(session::FunctionCall { function, formats, arguments, result_format }).await?;
-        self.notices();
-        self.wire.say().function_result(&value);
+        self.write_notices();
+        self.stream.say().function_result(&value);
         Ok(())
     }
 
     async fn bind(&mut self, bind: Bind) -> Result<(), MessageError> {
-        let param_formats = formats(&bind.parameter_format_codes)?;
-        let result_formats = formats(&bind.result_column_format_codes)?;
+        let param_formats = parse_formats(&bind.parameter_format_codes)?;
+        let result_formats = parse_formats(&bind.result_column_format_codes)?;
         let (portal, statement) = (name_or_unnamed(&bind.portal_name), name_or_unnamed(&bind.statement_name));
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
         // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
         // Execute may not need one.
-        if !self.wire.executes_next(portal).await? {
+        if !self.stream.executes_next(portal).await? {
             self.session.open_portal(portal).boxed().await?;
-            self.notices();
+            self.write_notices();
         }
         Ok(())
     }
 
     async fn describe_statement(&mut self, name: &str) -> Result<(), MessageError> {
         let description = self.session.describe_statement(name).await?;
-        self.wire.say().parameter_description(&description.param_oids);
-        self.fields(description.fields.as_deref())
+        self.stream.say().parameter_description(&description.param_oids);
+        self.write_row_description(description.fields.as_deref())
     }
 
     /// Writes RowDescription or NoData. Fails with 22P05 if the client's encoding lacks a character of a name.
-    fn fields(&mut self, fields: Option<&[session::Field]>) -> Result<(), MessageError> {
-        for field in fields.unwrap_or_default().iter().filter(|_| self.wire.encoding.converts()) {
-            self.wire.encoding.encode(field.name.as_bytes()).map_err(SqlError::from)?;
+    fn write_row_description(&mut self, fields: Option<&[session::Field]>) -> Result<(), MessageError> {
+        for field in fields.unwrap_or_default().iter().filter(|_| self.stream.encoding.converts()) {
+            self.stream.encoding.encode(field.name.as_bytes()).map_err(SqlError::from)?;
         }
         match fields {
-            Some(fields) => self.wire.say().row_description(fields),
-            None => self.wire.say().message(NoData::new()),
+            Some(fields) => self.stream.say().row_description(fields),
+            None => self.stream.say().message(NoData::new()),
         }
         Ok(())
     }
 
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
         // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
-        let last = self.wire.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
+        let last = self.stream.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
         let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
         let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
-        self.observe(Some(portal), began, span, done)
+        self.record_statement(Some(portal), began, span, done)
     }
 
     async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), MessageError> {
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.execute(portal, max_rows, last).await?;
         let formats = self.session.portal_formats(portal);
-        self.steps(&formats).await
+        self.send_results(&formats).await
     }
 
-    async fn simple(&mut self, sql: &str) -> Result<(), MessageError> {
+    async fn run_simple_query(&mut self, sql: &str) -> Result<(), MessageError> {
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.simple(sql).await?;
-        self.steps(&[]).await
+        self.send_results(&[]).await
     }
 
     /// Records a finished Query or Execute message in the metrics, the log and its trace span. `done` is the message's
     /// result, which is returned unchanged.
-    fn observe(
+    fn record_statement(
         &self,
         portal: Option<&str>,
         began: Instant,
@@ -388,27 +388,27 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Sends the results of the session's current query or portal.
-    async fn steps(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
+    async fn send_results(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
         while let Some(step) = self.session.next().await? {
             self.keepalive.follow(&self.session);
-            self.notices();
-            let encoding = self.wire.encoding;
-            let mut say = self.wire.say();
+            self.write_notices();
+            let encoding = self.stream.encoding;
+            let mut say = self.stream.say();
             match step {
                 Step::Fields(fields) => {
                     // In a Query message all columns have one format, which is binary for a BINARY cursor.
                     let is_binary = fields.first().is_some_and(|field| field.format == Format::Binary);
                     formats = if is_binary { &[Format::Binary] } else { &[] };
-                    self.fields(Some(&fields[..]))?;
+                    self.write_row_description(Some(&fields[..]))?;
                 }
                 Step::Rows(batch) => {
                     for row in 0..batch.len() {
                         // A panic must not leave half a message in the output.
-                        self.wire.say().data_row(|out| {
+                        self.stream.say().data_row(|out| {
                             catch_unwind(AssertUnwindSafe(|| batch.encode_row_in(row, formats, encoding, out)))
-                                .unwrap_or_else(|panic| Err(recover(&mut self.session, &*panic)))
+                                .unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic)))
                         })?;
-                        self.wire.relieve().await?;
+                        self.stream.relieve().await?;
                     }
                 }
                 Step::Suspended => say.message(PortalSuspended::new()),
@@ -421,7 +421,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 Step::CopyOut(format) => say.copy_response(false, format),
                 Step::CopyData(messages) => {
                     messages.iter().for_each(|data| say.copy_data(data));
-                    self.wire.relieve().await?;
+                    self.stream.relieve().await?;
                 }
                 Step::CopyEnd => say.message(CopyDone::new()),
             }
@@ -431,7 +431,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     /// Passes COPY FROM STDIN data to the session until the client ends it.
     async fn copy_in(&mut self) -> Result<(), MessageError> {
-        self.wire.flush().await?;
+        self.stream.flush().await?;
         loop {
             let frame = self.next_message().await?;
             let kind = frame.kind();
@@ -450,31 +450,31 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
-    fn notices(&mut self) {
-        self.wire.encoding = self.session.client_encoding();
+    fn write_notices(&mut self) {
+        self.stream.encoding = self.session.client_encoding();
         for notice in self.session.take_notices() {
-            self.wire.say().report(&notice);
+            self.stream.say().report(&notice);
         }
     }
 
     /// Writes pending notices, notifications and parameter changes, followed by ReadyForQuery.
-    fn ready(&mut self) {
+    fn write_ready_for_query(&mut self) {
         self.keepalive.follow(&self.session);
-        self.notices();
+        self.write_notices();
         let status = self.session.rest();
         if status == TransactionStatus::Idle {
-            self.notifications();
+            self.write_notifications();
         }
-        let mut say = self.wire.say();
+        let mut say = self.stream.say();
         self.session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));
         say.ready(status);
-        self.wire.flush_before_read();
+        self.stream.flush_before_read();
         self.at_rest = true;
     }
 }
 
 /// Logs a panic that occurred during a statement, and converts it into a SQL error for the client.
-fn recover(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
+fn panic_to_error(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
     tracing::error!(panic = platform::clock::panic_message(panic), "a statement panicked");
     session.recover_from_panic()
 }
@@ -484,6 +484,6 @@ fn name_or_unnamed(name: &Option<String>) -> &str {
     name.as_deref().unwrap_or_default()
 }
 
-fn formats(codes: &[i16]) -> Result<Vec<Format>, SqlError> {
+fn parse_formats(codes: &[i16]) -> Result<Vec<Format>, SqlError> {
     codes.iter().map(|code| Format::from_code(*code)).collect()
 }

@@ -144,13 +144,15 @@ impl Frame {
     /// Validates and decodes a FunctionCall message.
     pub fn function_call(self) -> Result<FunctionCall, MalformedMessage> {
         let bytes = self.0.freeze();
-        let mut body = Body(&bytes[HEADER_BYTES..]);
+        let mut body = BodyReader(&bytes[HEADER_BYTES..]);
         let function = u32::from_be_bytes(body.take(4)?.try_into().expect("four bytes"));
-        let formats = (0..body.int16()?).map(|_| body.int16().map(|code| code as i16)).collect::<Result<_, _>>()?;
-        let arguments = (0..body.int16()?).map(|_| body.value().map(|value| value.map(|value| bytes.slice_ref(value))));
+        let formats =
+            (0..body.read_int16()?).map(|_| body.read_int16().map(|code| code as i16)).collect::<Result<_, _>>()?;
+        let arguments = (0..body.read_int16()?)
+            .map(|_| body.read_parameter().map(|value| value.map(|value| bytes.slice_ref(value))));
         let arguments = arguments.collect::<Result<_, _>>()?;
-        let result_format = body.int16()? as i16;
-        body.end().map(|()| FunctionCall { function, formats, arguments, result_format })
+        let result_format = body.read_int16()? as i16;
+        body.expect_end().map(|()| FunctionCall { function, formats, arguments, result_format })
     }
 
     /// The message's type byte.
@@ -172,20 +174,20 @@ impl Frame {
     /// Validates and decodes the message. Parameters and COPY data remain slices of the read buffer; names and SQL text
     /// are copied.
     pub fn decode(mut self) -> Result<PgWireFrontendMessage, MalformedMessage> {
-        let body = Body(&self.0[HEADER_BYTES..]);
+        let body = BodyReader(&self.0[HEADER_BYTES..]);
         if self.kind() == MESSAGE_TYPE_BYTE_QUERY {
             // Build the Query message here instead of calling `pgwire`'s decoder, which would search the text for its
             // terminator again, slowly and byte by byte.
-            return Ok(PgWireFrontendMessage::Query(Query::new(body.only_string()?.to_owned())));
+            return Ok(PgWireFrontendMessage::Query(Query::new(body.read_sole_string()?.to_owned())));
         }
-        check(self.kind(), body)?;
-        let message = PgWireFrontendMessage::decode(&mut self.0, &expecting(false, false));
+        check_body(self.kind(), body)?;
+        let message = PgWireFrontendMessage::decode(&mut self.0, &decode_context(false, false));
         message.ok().flatten().ok_or(MalformedMessage::Body("it cannot be decoded"))
     }
 }
 
 /// Builds the decoder's context: whether an encryption request or the startup message is still expected.
-fn expecting(encryption: bool, startup: bool) -> DecodeContext {
+fn decode_context(encryption: bool, startup: bool) -> DecodeContext {
     let mut context = DecodeContext::new(NEWEST);
     let DecodeContext { awaiting_frontend_ssl, awaiting_frontend_startup, .. } = &mut context;
     (*awaiting_frontend_ssl, *awaiting_frontend_startup) = (encryption, startup);
@@ -240,7 +242,7 @@ pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, B
     if !lengths.contains(&length) {
         return Err(BadStartup::Length);
     }
-    PgWireFrontendMessage::decode(&mut packet, &expecting(encryption, true)).map_err(|_| BadStartup::Layout)
+    PgWireFrontendMessage::decode(&mut packet, &decode_context(encryption, true)).map_err(|_| BadStartup::Layout)
 }
 
 /// Validates a StartupMessage: `version (4) ‖ key\0value\0 … \0`.
@@ -249,11 +251,11 @@ fn check_startup(packet: &[u8]) -> Result<(), BadStartup> {
     if version(0) != 3 {
         return Err(BadStartup::Version(version(0), version(2)));
     }
-    let mut parameters = Body(&packet[4..]);
-    while !parameters.string()?.is_empty() {
-        parameters.string()?;
+    let mut parameters = BodyReader(&packet[4..]);
+    while !parameters.read_string()?.is_empty() {
+        parameters.read_string()?;
     }
-    Ok(parameters.end()?)
+    Ok(parameters.expect_end()?)
 }
 
 impl From<MalformedMessage> for BadStartup {
@@ -265,23 +267,23 @@ impl From<MalformedMessage> for BadStartup {
     }
 }
 
-fn check(kind: u8, mut body: Body<'_>) -> Result<(), MalformedMessage> {
+fn check_body(kind: u8, mut body: BodyReader<'_>) -> Result<(), MalformedMessage> {
     match kind {
-        b'f' => drop(body.string()?),
+        b'f' => drop(body.read_string()?),
         b'P' => {
-            body.string()?;
-            body.string()?;
-            body.list(4)?;
+            body.read_string()?;
+            body.read_string()?;
+            body.skip_list(4)?;
         }
-        b'B' => body.bind()?,
+        b'B' => body.check_bind()?,
         b'D' | b'C' => {
             if !matches!(body.take(1)?, b"S" | b"P") {
                 return Err(MalformedMessage::Body("neither a statement nor a portal"));
             }
-            body.string()?;
+            body.read_string()?;
         }
         b'E' => {
-            body.string()?;
+            body.read_string()?;
             body.take(4)?;
         }
         // CopyData and password messages may hold any bytes.
@@ -289,36 +291,36 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), MalformedMessage> {
         // Flush, Sync, CopyDone and Terminate have no body.
         _ => {}
     }
-    body.end()
+    body.expect_end()
 }
 
 /// The unread rest of a message body.
-struct Body<'a>(&'a [u8]);
+struct BodyReader<'a>(&'a [u8]);
 
-impl<'a> Body<'a> {
+impl<'a> BodyReader<'a> {
     fn take(&mut self, n: usize) -> Result<&'a [u8], MalformedMessage> {
         self.0.split_off(..n).ok_or(MalformedMessage::Body("insufficient data left in message"))
     }
-    fn int16(&mut self) -> Result<usize, MalformedMessage> {
+    fn read_int16(&mut self) -> Result<usize, MalformedMessage> {
         self.take(2).map(|bytes| usize::from(u16::from_be_bytes([bytes[0], bytes[1]])))
     }
-    fn string(&mut self) -> Result<&'a str, MalformedMessage> {
+    fn read_string(&mut self) -> Result<&'a str, MalformedMessage> {
         let text =
             CStr::from_bytes_until_nul(self.0).map_err(|_| MalformedMessage::Body("a string without its end"))?;
         self.take(text.count_bytes() + 1)?;
         utf8(text.to_bytes())
     }
-    fn only_string(mut self) -> Result<&'a str, MalformedMessage> {
-        let text = self.string()?;
-        self.end().map(|()| text)
+    fn read_sole_string(mut self) -> Result<&'a str, MalformedMessage> {
+        let text = self.read_string()?;
+        self.expect_end().map(|()| text)
     }
     /// Skips a list that consists of a 16-bit count and that many items of `size` bytes each.
-    fn list(&mut self, size: usize) -> Result<(), MalformedMessage> {
-        let count = self.int16()?;
+    fn skip_list(&mut self, size: usize) -> Result<(), MalformedMessage> {
+        let count = self.read_int16()?;
         self.take(count * size).map(drop)
     }
     /// Reads a parameter: its length, or -1 for NULL, and its bytes.
-    fn value(&mut self) -> Result<Option<&'a [u8]>, MalformedMessage> {
+    fn read_parameter(&mut self) -> Result<Option<&'a [u8]>, MalformedMessage> {
         let length = i32::from_be_bytes(self.take(4)?.try_into().expect("four bytes"));
         match usize::try_from(length) {
             Ok(n) => self.take(n).map(Some),
@@ -326,16 +328,16 @@ impl<'a> Body<'a> {
             Err(_) => Err(MalformedMessage::Body("a parameter of negative length")),
         }
     }
-    fn bind(&mut self) -> Result<(), MalformedMessage> {
-        self.string()?;
-        self.string()?;
-        self.list(2)?;
-        for _ in 0..self.int16()? {
-            self.value()?;
+    fn check_bind(&mut self) -> Result<(), MalformedMessage> {
+        self.read_string()?;
+        self.read_string()?;
+        self.skip_list(2)?;
+        for _ in 0..self.read_int16()? {
+            self.read_parameter()?;
         }
-        self.list(2)
+        self.skip_list(2)
     }
-    fn end(&self) -> Result<(), MalformedMessage> {
+    fn expect_end(&self) -> Result<(), MalformedMessage> {
         match self.0.is_empty() {
             true => Ok(()),
             false => Err(MalformedMessage::Body("bytes are left over")),

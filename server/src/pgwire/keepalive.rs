@@ -39,7 +39,7 @@ const LOOKS_PER_LIMIT: u32 = 8;
 /// Applies a session's [`ConnectionSettings`] to its socket. Dropping it ends the socket's monitor.
 pub struct Keepalive {
     socket: Arc<OwnedFd>,
-    applied: ConnectionSettings,
+    applied_settings: ConnectionSettings,
     monitor: watch::Sender<ConnectionSettings>,
 }
 
@@ -50,14 +50,14 @@ impl Keepalive {
         set_options(&socket, applied);
         let (sender, settings) = watch::channel(applied);
         tasks.run("sql connection monitor", monitor(Arc::clone(&socket), settings, session.cancel_token()));
-        Keepalive { socket, applied, monitor: sender }
+        Keepalive { socket, applied_settings: applied, monitor: sender }
     }
 
     /// Applies the session's current settings, if they have changed.
     pub fn follow(&mut self, session: &Session) {
         let settings = session.connection_settings();
-        if settings != self.applied {
-            self.applied = settings;
+        if settings != self.applied_settings {
+            self.applied_settings = settings;
             set_options(&self.socket, settings);
             self.monitor.send_replace(settings);
         }
@@ -81,13 +81,13 @@ fn set_options(socket: &OwnedFd, settings: ConnectionSettings) {
 
 /// Returns whether the client has answered nothing for as long as the keepalive probes would wait. With
 /// `tcp_user_timeout`, the kernel decides that.
-fn is_silent(info: TcpInfo, settings: ConnectionSettings) -> bool {
+fn is_client_unresponsive(info: TcpInfo, settings: ConnectionSettings) -> bool {
     settings.user_timeout_ms == 0 && info.unanswered >= UNANSWERED_MIN && info.since_ack >= settings.silence_limit()
 }
 
 /// Returns whether a running statement is to be given up. A client may close its connection right after its last
 /// message, such as COMMIT, so that message gets one interval.
-fn is_abandoned(info: TcpInfo, settings: ConnectionSettings) -> bool {
+fn should_cancel_statement(info: TcpInfo, settings: ConnectionSettings) -> bool {
     !info.is_established && settings.check_interval.is_some_and(|interval| info.since_data >= interval)
 }
 
@@ -101,12 +101,12 @@ async fn monitor(socket: Arc<OwnedFd>, mut changes: watch::Receiver<ConnectionSe
         };
         let Some(mut info) = TcpInfo::of(socket.as_fd()).ok().filter(|_| !is_over) else { return };
         let settings = *changes.borrow();
-        if is_silent(info, settings) {
+        if is_client_unresponsive(info, settings) {
             // This wakes a session that reads or writes. It fails only if the connection has ended already.
             let _ = shutdown(&*socket, Shutdown::Both);
             info.is_established = false;
         }
-        if is_abandoned(info, settings) {
+        if should_cancel_statement(info, settings) {
             return cancel.lose_client();
         }
     }
@@ -127,12 +127,12 @@ mod tests {
             check_interval: Some(second),
         };
         let slow = TcpInfo { is_established: true, unanswered: 1, since_ack: 60 * second, since_data: 60 * second };
-        assert!(!is_silent(slow, settings) && !is_abandoned(slow, settings));
-        assert!(is_silent(TcpInfo { unanswered: 2, ..slow }, settings));
-        assert!(!is_silent(TcpInfo { unanswered: 2, since_ack: 3 * second, ..slow }, settings));
+        assert!(!is_client_unresponsive(slow, settings) && !should_cancel_statement(slow, settings));
+        assert!(is_client_unresponsive(TcpInfo { unanswered: 2, ..slow }, settings));
+        assert!(!is_client_unresponsive(TcpInfo { unanswered: 2, since_ack: 3 * second, ..slow }, settings));
         let closed = TcpInfo { is_established: false, ..slow };
-        assert!(is_abandoned(closed, settings));
-        assert!(!is_abandoned(TcpInfo { since_data: second / 2, ..closed }, settings));
-        assert!(!is_abandoned(closed, ConnectionSettings { check_interval: None, ..settings }));
+        assert!(should_cancel_statement(closed, settings));
+        assert!(!should_cancel_statement(TcpInfo { since_data: second / 2, ..closed }, settings));
+        assert!(!should_cancel_statement(closed, ConnectionSettings { check_interval: None, ..settings }));
     }
 }

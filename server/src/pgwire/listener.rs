@@ -103,8 +103,8 @@ pub struct SqlListener {
     pub sql_node: OnceLock<Arc<SqlNode>>,
     config: ListenerConfig,
     budget: MessageBudget,
-    sessions: Arc<Semaphore>,
-    throttle: Mutex<Throttle>,
+    session_permits: Arc<Semaphore>,
+    login_throttle: Mutex<Throttle>,
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
@@ -152,8 +152,8 @@ impl SqlListener {
         Arc::new(SqlListener {
             sql_node: OnceLock::new(),
             budget: MessageBudget::new(config.message_bytes),
-            sessions: Arc::new(Semaphore::new(config.max_connections)),
-            throttle: Mutex::default(),
+            session_permits: Arc::new(Semaphore::new(config.max_connections)),
+            login_throttle: Mutex::default(),
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
             counters: Counters::default(),
@@ -199,7 +199,7 @@ impl SqlListener {
 
     /// Whether a new client could connect and run a statement, or why not. Does not wait.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        if self.sessions.available_permits() <= self.config.reserved_connections {
+        if self.session_permits.available_permits() <= self.config.reserved_connections {
             return Err("full: this node has as many sessions as --max-connections allows");
         }
         match self.probed_at.lock().elapsed() > PROBE_AGE_MAX {
@@ -241,7 +241,7 @@ impl SqlListener {
     }
     /// Returns the rate limiter for failed logins, which the SQL port and the web console share.
     pub fn throttle(&self) -> &Mutex<Throttle> {
-        &self.throttle
+        &self.login_throttle
     }
     /// The number of open sessions.
     pub fn open_sessions(&self) -> usize {
@@ -272,7 +272,7 @@ impl SqlListener {
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
             let mut wire = MessageStream::new(stream, self.budget.clone());
-            if !self.converse(&mut wire, &caller, &socket).boxed().await {
+            if !self.serve_client(&mut wire, &caller, &socket).boxed().await {
                 return Ok(());
             }
             stream = wire.into_stream();
@@ -286,18 +286,20 @@ impl SqlListener {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
         (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
-        self.converse(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller, &socket).boxed().await;
+        self.serve_client(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller, &socket)
+            .boxed()
+            .await;
         Ok(())
     }
 
     /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
-    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut MessageStream<S>,
         caller: &Caller,
         socket: &Arc<OwnedFd>,
     ) -> bool {
-        match AssertUnwindSafe(self.session(wire, caller, socket)).catch_unwind().await {
+        match AssertUnwindSafe(self.run_session(wire, caller, socket)).catch_unwind().await {
             Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Refused(error))) => {
@@ -323,7 +325,7 @@ impl SqlListener {
         false
     }
 
-    async fn session<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn run_session<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         wire: &mut MessageStream<S>,
         caller: &Caller,
@@ -337,14 +339,15 @@ impl SqlListener {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            login::identify(gateway, &self.throttle, &hello, wire, caller).await?;
+            login::identify(gateway, &self.login_throttle, &hello, wire, caller).await?;
             Ok::<_, StartupFailure>((hello, sql_node))
         });
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
-        let (hello, sql_node) = identified.map_err(|_| startup_timeout())??;
-        let _slot = self.sessions.try_acquire().map_err(|_| too_many(self.config.max_connections))?;
-        if self.sessions.available_permits() < self.config.reserved_connections
+        let (hello, sql_node) = identified.map_err(|_| startup_timeout_error())??;
+        let _slot =
+            self.session_permits.try_acquire().map_err(|_| too_many_connections(self.config.max_connections))?;
+        if self.session_permits.available_permits() < self.config.reserved_connections
             && !sql_node.gateway().is_superuser(startup::user(&hello)?)
         {
             let message = "remaining connection slots are reserved for non-replication superuser connections";
@@ -361,10 +364,10 @@ impl SqlListener {
     }
 }
 
-fn startup_timeout() -> SqlError {
+fn startup_timeout_error() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
 }
-fn too_many(limit: usize) -> SqlError {
+fn too_many_connections(limit: usize) -> SqlError {
     SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         .with_detail(format!("This node accepts {limit} sessions."))
         .with_hint("Close some, connect to another node, or raise --max-connections.")

@@ -53,7 +53,7 @@ pub struct Caller {
     pub deadline: Instant,
 }
 
-fn secret(verifier: Verifier) -> ScramSecret {
+fn scram_secret(verifier: Verifier) -> ScramSecret {
     let Verifier { iterations, salt, stored_key, server_key } = verifier;
     ScramSecret::Verifier { salt, iterations, stored_key, server_key }
 }
@@ -75,9 +75,12 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
         RequiredCredential::Md5Password(hash) => {
             let salt = uuid::Uuid::new_v4().as_bytes()[..4].to_vec();
             wire.say().message(Authentication::MD5Password(salt.clone()));
-            let answer = response(wire).await?.into_password().map_err(|_| violation("malformed password message"))?;
+            let answer = read_auth_response(wire)
+                .await?
+                .into_password()
+                .map_err(|_| protocol_violation("malformed password message"))?;
             let is_right = hash.accepts(&salt, &answer.password);
-            count_attempt(throttle, address, user, is_right).await?;
+            throttle_attempt(throttle, address, user, is_right).await?;
             return if is_right { Ok(()) } else { Err(wrong_password(user)) };
         }
     };
@@ -86,27 +89,28 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
 
     wire.say().message(Authentication::SASL(methods.clone()));
-    let first = response(wire).await?.into_sasl_initial_response().map_err(malformed)?;
+    let first = read_auth_response(wire).await?.into_sasl_initial_response().map_err(malformed_message_error)?;
     if !methods.contains(&first.auth_method) {
-        return Err(violation("client selected an invalid SASL authentication mechanism"));
+        return Err(protocol_violation("client selected an invalid SASL authentication mechanism"));
     }
     let data = first.data.unwrap_or_default();
-    let (challenge, pending) = scram.on_client_first_message_with_secret(&data, secret(verifier)).map_err(malformed)?;
+    let (challenge, pending) =
+        scram.on_client_first_message_with_secret(&data, scram_secret(verifier)).map_err(malformed_message_error)?;
 
     wire.say().message(Authentication::SASLContinue(challenge.into()));
-    let last = response(wire).await?.into_sasl_response().map_err(malformed)?;
+    let last = read_auth_response(wire).await?.into_sasl_response().map_err(malformed_message_error)?;
     let verdict = pending.on_client_final_message(&last.data);
-    count_attempt(throttle, address, user, verdict.is_ok()).await?;
+    throttle_attempt(throttle, address, user, verdict.is_ok()).await?;
     let signature = verdict.map_err(|error| match error {
         PgWireError::InvalidPassword(_) => wrong_password(user),
-        other => malformed(other),
+        other => malformed_message_error(other),
     })?;
     wire.say().message(Authentication::SASLFinal(signature.into()));
     Ok(())
 }
 
 /// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
-async fn count_attempt(
+async fn throttle_attempt(
     throttle: &Mutex<Throttle>,
     address: std::net::IpAddr,
     user: &str,
@@ -128,25 +132,25 @@ fn wrong_password(user: &str) -> StartupFailure {
 }
 
 /// Reads the client's next SASL or password message. Refuses any other unread, since the client is unauthenticated.
-async fn response<S: AsyncRead + AsyncWrite + Unpin>(
+async fn read_auth_response<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut MessageStream<S>,
 ) -> Result<PasswordMessageFamily, StartupFailure> {
     wire.flush().await?;
     let kind = wire.peek().await?.ok_or(StartupFailure::Silent)?;
     if kind != MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY {
-        return Err(violation(format!("expected SASL response, got message type {kind}")));
+        return Err(protocol_violation(format!("expected SASL response, got message type {kind}")));
     }
     match wire.message().await?.ok_or(StartupFailure::Silent)?.decode() {
         Ok(PgWireFrontendMessage::PasswordMessageFamily(response)) => Ok(response),
-        _ => Err(violation("malformed SASL response")),
+        _ => Err(protocol_violation("malformed SASL response")),
     }
 }
 
-fn malformed(error: PgWireError) -> StartupFailure {
+fn malformed_message_error(error: PgWireError) -> StartupFailure {
     tracing::debug!(%error, "a client does not keep to the SCRAM exchange");
-    violation("malformed SCRAM message")
+    protocol_violation("malformed SCRAM message")
 }
 
-fn violation(message: impl Into<String>) -> StartupFailure {
+fn protocol_violation(message: impl Into<String>) -> StartupFailure {
     StartupFailure::Refused(SqlError::new(SqlState::PROTOCOL_VIOLATION, message))
 }

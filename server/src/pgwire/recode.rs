@@ -16,15 +16,15 @@ const COLUMN_BYTES: usize = 18;
 /// Where a message's body has strings: after `before` bytes come at most `count` strings, each followed by `after`
 /// bytes.
 struct StringLayout {
-    before: usize,
-    count: usize,
-    after: usize,
+    prefix_bytes: usize,
+    max_strings: usize,
+    suffix_bytes: usize,
 }
 
 /// Returns `message` with each string converted. A malformed rest stays as it is.
-fn converted(
+fn convert_strings(
     message: &[u8],
-    StringLayout { before, count, after }: StringLayout,
+    StringLayout { prefix_bytes: before, max_strings: count, suffix_bytes: after }: StringLayout,
     convert: impl Fn(&[u8]) -> Result<Cow<'_, [u8]>, SqlError>,
 ) -> Result<BytesMut, SqlError> {
     let (mut rest, mut out) = (message, BytesMut::with_capacity(message.len()));
@@ -53,7 +53,9 @@ pub fn from_client(message: BytesMut, encoding: Encoding) -> Result<BytesMut, Sq
         b'D' | b'C' => (1, 1),
         _ => return Ok(message),
     };
-    converted(&message, StringLayout { before, count, after: 0 }, |text| Ok(encoding.decode(text)?))
+    convert_strings(&message, StringLayout { prefix_bytes: before, max_strings: count, suffix_bytes: 0 }, |text| {
+        Ok(encoding.decode(text)?)
+    })
 }
 
 /// Converts the strings of the server's message that `out` has from `start` on. Fails with 22P05 for a character
@@ -66,8 +68,8 @@ pub fn to_client(out: &mut BytesMut, start: usize, encoding: Encoding) -> Result
         Some(b'T') => (2, COLUMN_BYTES),
         _ => return Ok(()),
     };
-    let strings = StringLayout { before, count: usize::MAX, after };
-    let message = converted(&out[start..], strings, |text| Ok(encoding.encode(text)?))?;
+    let strings = StringLayout { prefix_bytes: before, max_strings: usize::MAX, suffix_bytes: after };
+    let message = convert_strings(&out[start..], strings, |text| Ok(encoding.encode(text)?))?;
     out.truncate(start);
     out.put_slice(&message);
     Ok(())

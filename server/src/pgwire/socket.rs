@@ -31,8 +31,8 @@ const LONG_READ_BYTES: usize = 64 << 10;
 /// A SQL client's socket. It is either `registered` with tokio or in `blocking` mode. Both fields are `None` after a
 /// switch between the modes has failed.
 pub struct Socket {
-    registered: Option<TcpStream>,
-    blocking: Option<std::net::TcpStream>,
+    async_stream: Option<TcpStream>,
+    blocking_stream: Option<std::net::TcpStream>,
     /// Whether the client is idle: a blocking read has timed out, and nothing has arrived since.
     is_silent: bool,
     /// The size of the next blocking read.
@@ -42,24 +42,24 @@ pub struct Socket {
 impl Socket {
     /// Wraps an accepted connection.
     pub fn new(stream: TcpStream) -> Self {
-        Socket { registered: Some(stream), blocking: None, is_silent: false, read_bytes: SHORT_READ_BYTES }
+        Socket { async_stream: Some(stream), blocking_stream: None, is_silent: false, read_bytes: SHORT_READ_BYTES }
     }
 
     fn register(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        if let Some(stream) = self.blocking.take() {
+        if let Some(stream) = self.blocking_stream.take() {
             stream.set_nonblocking(true)?;
-            self.registered = Some(TcpStream::from_std(stream)?);
+            self.async_stream = Some(TcpStream::from_std(stream)?);
         }
-        self.registered.as_mut().map(Pin::new).ok_or_else(|| ErrorKind::NotConnected.into())
+        self.async_stream.as_mut().map(Pin::new).ok_or_else(|| ErrorKind::NotConnected.into())
     }
 
     fn read_blocking(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
-        if let Some(stream) = self.registered.take() {
-            let stream = self.blocking.insert(stream.into_std()?);
+        if let Some(stream) = self.async_stream.take() {
+            let stream = self.blocking_stream.insert(stream.into_std()?);
             stream.set_read_timeout(Some(BLOCKING_TIMEOUT))?;
             stream.set_nonblocking(false)?;
         }
-        let stream = self.blocking.as_mut().ok_or(ErrorKind::NotConnected)?;
+        let stream = self.blocking_stream.as_mut().ok_or(ErrorKind::NotConnected)?;
         gateway::thread::end_slice();
         let length = stream.read(buffer.initialize_unfilled_to(buffer.remaining().min(self.read_bytes)))?;
         self.read_bytes = if length < SHORT_READ_BYTES { SHORT_READ_BYTES } else { LONG_READ_BYTES };
@@ -90,7 +90,8 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.blocking.as_ref().map(|stream| send(stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)) {
+        match self.blocking_stream.as_ref().map(|stream| send(stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL))
+        {
             None | Some(Err(Errno::AGAIN | Errno::INTR)) => self.register()?.poll_write(context, bytes),
             Some(sent) => Poll::Ready(sent.map_err(Into::into)),
         }

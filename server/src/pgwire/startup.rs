@@ -73,10 +73,10 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
         match wire.opening().await? {
             None => return Err(StartupFailure::Silent),
             Some(PgWireFrontendMessage::Startup(_)) if !encrypted && sql_listener.config().tls_required => {
-                return Err(StartupFailure::Refused(not_encrypted()));
+                return Err(StartupFailure::Refused(tls_required_error()));
             }
             Some(PgWireFrontendMessage::Startup(hello)) => {
-                negotiate(&hello, wire);
+                negotiate_version(&hello, wire);
                 return Ok(hello);
             }
             Some(PgWireFrontendMessage::CancelRequest(request)) => {
@@ -87,7 +87,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
             }
             Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::PostgresSsl(_))) if tls.is_some() => {
                 if wire.has_unread_input() {
-                    return Err(StartupFailure::Refused(sent_ahead()));
+                    return Err(StartupFailure::Refused(unencrypted_data_error()));
                 }
                 wire.send_byte(SslResponse::BYTE_ACCEPT).await?;
                 return Err(StartupFailure::Tls);
@@ -101,7 +101,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Sends NegotiateProtocolVersion if the client asked for a newer version or for protocol extensions.
-fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
+fn negotiate_version<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
     // Parameters named `_pq_.*` request protocol extensions. FlareDB supports none, so all are reported as unknown.
     let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     let (requested_minor, (_, newest)) = (hello.protocol_number_minor, NEWEST.version_number());
@@ -130,12 +130,12 @@ pub fn starting_up() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up")
         .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
 }
-fn not_encrypted() -> SqlError {
+fn tls_required_error() -> SqlError {
     SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
         .with_hint("Connect with sslmode=require, or better verify-full.")
 }
 /// The error for plaintext that follows an SSLRequest, which a man in the middle could have injected.
-fn sent_ahead() -> SqlError {
+fn unencrypted_data_error() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
         .with_detail("This could be either a client-software bug or evidence of an attempted man-in-the-middle attack.")
 }
@@ -165,7 +165,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         is_subscription_worker: false,
     };
     let mut session = sql_node.connect(startup)?;
-    let secret = secret(hello.protocol_number_minor);
+    let secret = generate_cancel_key(hello.protocol_number_minor);
     session.backend().set_secret(secret.clone());
 
     wire.encoding = session.client_encoding();
@@ -177,7 +177,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Generates a session's cancel key for protocol 3.`minor`. Before 3.2 the key has exactly four bytes.
-fn secret(minor: u16) -> Bytes {
+fn generate_cancel_key(minor: u16) -> Bytes {
     const BYTES_3_0: usize = 4;
     // Use a version 4 UUID as the source of secure random bytes. Its first four bytes are fully random.
     let random = Bytes::copy_from_slice(Uuid::new_v4().as_bytes());
@@ -192,7 +192,7 @@ fn is_setting(key: &str) -> bool {
 mod tests {
     #[test]
     fn secrets_fit_their_protocol() {
-        assert_eq!((super::secret(0).len(), super::secret(2).len()), (4, 16));
-        assert_ne!(super::secret(2), super::secret(2));
+        assert_eq!((super::generate_cancel_key(0).len(), super::generate_cancel_key(2).len()), (4, 16));
+        assert_ne!(super::generate_cancel_key(2), super::generate_cancel_key(2));
     }
 }

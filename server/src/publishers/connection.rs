@@ -11,7 +11,7 @@ use replication::subscription::{Connection, TextRow};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
-use super::failure;
+use super::connection_failure;
 
 /// The maximum length of a message, in bytes. An update has two rows, whose texts may be far longer than stored values.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -37,7 +37,7 @@ pub(super) struct ReplicationConnection {
     is_streaming: bool,
 }
 
-fn violation(reason: impl std::fmt::Display) -> SqlError {
+fn protocol_violation(reason: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid message from the server: {reason}"))
 }
 
@@ -64,14 +64,14 @@ impl ReplicationConnection {
     /// Sends the message that `encode` writes.
     pub async fn write(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> SqlResult<()> {
         let mut message = BytesMut::new();
-        encode(&mut message).map_err(failure)?;
-        self.socket.write_all(&message).await.map_err(failure)?;
-        self.socket.flush().await.map_err(failure)
+        encode(&mut message).map_err(connection_failure)?;
+        self.socket.write_all(&message).await.map_err(connection_failure)?;
+        self.socket.flush().await.map_err(connection_failure)
     }
 
     /// Returns the type and the whole length of the next message, if all of it is read.
-    fn peek(&self) -> SqlResult<Option<(u8, usize)>> {
-        let Some(header) = Header::parse(&self.input).map_err(violation)? else { return Ok(None) };
+    fn peek_header(&self) -> SqlResult<Option<(u8, usize)>> {
+        let Some(header) = Header::parse(&self.input).map_err(protocol_violation)? else { return Ok(None) };
         let length = header.len() as usize + 1;
         if length > MAX_MESSAGE_BYTES {
             let message = format!("the server has sent a message of more than {MAX_MESSAGE_BYTES} bytes");
@@ -81,22 +81,24 @@ impl ReplicationConnection {
     }
 
     /// Waits until a whole message is read, and returns its type and length. Dropping the future loses nothing.
-    async fn fill(&mut self) -> SqlResult<(u8, usize)> {
+    async fn wait_for_message(&mut self) -> SqlResult<(u8, usize)> {
         loop {
-            if let Some(next) = self.peek()? {
+            if let Some(next) = self.peek_header()? {
                 return Ok(next);
             }
             self.input.reserve(READ_BYTES);
-            if self.socket.read_buf(&mut self.input).await.map_err(failure)? == 0 {
-                return Err(failure("server closed the connection unexpectedly"));
+            if self.socket.read_buf(&mut self.input).await.map_err(connection_failure)? == 0 {
+                return Err(connection_failure("server closed the connection unexpectedly"));
             }
         }
     }
 
     /// Takes the next message. Dropping the future loses nothing.
     pub async fn read(&mut self) -> SqlResult<Message> {
-        self.fill().await?;
-        Message::parse(&mut self.input).map_err(violation)?.ok_or_else(|| violation("it is incomplete"))
+        self.wait_for_message().await?;
+        Message::parse(&mut self.input)
+            .map_err(protocol_violation)?
+            .ok_or_else(|| protocol_violation("it is incomplete"))
     }
 }
 
@@ -111,10 +113,10 @@ impl Connection for ReplicationConnection {
         let (mut rows, mut bytes, mut error) = (Vec::new(), 0, None::<SqlError>);
         loop {
             // A server that has sent a fatal error closes the connection.
-            let (tag, length) = self.fill().await.map_err(|lost| error.clone().unwrap_or(lost))?;
+            let (tag, length) = self.wait_for_message().await.map_err(|lost| error.clone().unwrap_or(lost))?;
             bytes += length;
             if bytes > MAX_ANSWER_BYTES {
-                return Err(violation("the answer to a query is too long"));
+                return Err(protocol_violation("the answer to a query is too long"));
             }
             // CopyOutResponse or CopyBothResponse.
             if matches!(tag, b'H' | b'W') {
@@ -126,7 +128,12 @@ impl Connection for ReplicationConnection {
                 Message::DataRow(row) => {
                     let text =
                         |range: std::ops::Range<usize>| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
-                    rows.push(row.ranges().map(|range| Ok(range.map(text))).collect::<TextRow>().map_err(violation)?);
+                    rows.push(
+                        row.ranges()
+                            .map(|range| Ok(range.map(text)))
+                            .collect::<TextRow>()
+                            .map_err(protocol_violation)?,
+                    );
                 }
                 Message::ErrorResponse(body) => error = Some(server_error(&body)),
                 Message::ReadyForQuery(_) => return error.map_or(Ok(rows), Err),
@@ -137,9 +144,9 @@ impl Connection for ReplicationConnection {
 
     async fn receive(&mut self) -> SqlResult<Option<Vec<Bytes>>> {
         loop {
-            self.fill().await?;
+            self.wait_for_message().await?;
             let mut contents = Vec::new();
-            while let Ok(Some((b'd', length))) = self.peek() {
+            while let Ok(Some((b'd', length))) = self.peek_header() {
                 contents.push(self.input.split_to(length).freeze().slice(HEADER_BYTES..));
             }
             if !contents.is_empty() {

@@ -28,7 +28,7 @@ use tokio_rustls::{
 
 use super::{
     connection::{ReplicationConnection, Socket, server_error},
-    failure,
+    connection_failure,
 };
 
 /// How long the login at one host may take, unless the connection string has `connect_timeout`.
@@ -42,7 +42,7 @@ const DEFAULT_USER: &str = "postgres";
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 /// One of the servers that a connection string lists.
-struct Candidate<'a> {
+struct HostCandidate<'a> {
     config: &'a Config,
     host: &'a Host,
     /// The value of `hostaddr`, which replaces the lookup of the host's name.
@@ -57,7 +57,7 @@ pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResul
     for (at, host) in config.get_hosts().iter().enumerate() {
         let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
         let candidate =
-            Candidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
+            HostCandidate { config, host, address: config.get_hostaddrs().get(at).map(|ip| ip.to_string()), port };
         let error = match tokio::time::timeout(limit, candidate.connect(&tls)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error.message.clone(),
@@ -69,11 +69,11 @@ pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResul
         };
         reasons.push(format!("connection to server at \"{name}\", port {port} failed: {error}"));
     }
-    Err(failure(reasons.join("; ")))
+    Err(connection_failure(reasons.join("; ")))
 }
 
 /// Returns the hash of a server's certificate that SCRAM binds the login to (RFC 5929, `tls-server-end-point`).
-fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+fn tls_server_end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     // The object identifiers are those of signatures by RSA and ECDSA.
     Some(match parsed.signature_algorithm.algorithm.to_id_string().as_str() {
@@ -83,14 +83,14 @@ fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-fn unexpected(message: Message) -> SqlError {
+fn unexpected_message_error(message: Message) -> SqlError {
     match message {
         Message::ErrorResponse(body) => server_error(&body),
-        _ => failure("the server asks for an authentication method that is not supported"),
+        _ => connection_failure("the server asks for an authentication method that is not supported"),
     }
 }
 
-impl Candidate<'_> {
+impl HostCandidate<'_> {
     async fn connect(&self, tls: &Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
         let mode = self.config.get_ssl_mode();
         let mut has_tls = false;
@@ -106,7 +106,7 @@ impl Candidate<'_> {
             _ => return Ok(connection),
         };
         let rows = connection.query("SHOW transaction_read_only").await?;
-        if rows.concat() == [Some(expected.to_owned())] { Ok(connection) } else { Err(failure(reason)) }
+        if rows.concat() == [Some(expected.to_owned())] { Ok(connection) } else { Err(connection_failure(reason)) }
     }
 
     /// Opens the socket, with TLS if `tls` is given and the server agrees. Returns it with the hash of the server's
@@ -119,35 +119,37 @@ impl Candidate<'_> {
         let name = match self.host {
             Host::Tcp(name) => name,
             Host::Unix(folder) => {
-                let socket =
-                    UnixStream::connect(folder.join(format!(".s.PGSQL.{}", self.port))).await.map_err(failure)?;
+                let socket = UnixStream::connect(folder.join(format!(".s.PGSQL.{}", self.port)))
+                    .await
+                    .map_err(connection_failure)?;
                 return Ok((Box::new(socket), None));
             }
         };
-        let mut socket =
-            TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port)).await.map_err(failure)?;
-        socket.set_nodelay(true).map_err(failure)?;
+        let mut socket = TcpStream::connect((self.address.as_deref().unwrap_or(name), self.port))
+            .await
+            .map_err(connection_failure)?;
+        socket.set_nodelay(true).map_err(connection_failure)?;
         if self.config.get_keepalives() {
             let idle = self.config.get_keepalives_idle().min(KEEPALIVE.0);
             let interval =
                 self.config.get_keepalives_interval().map_or(KEEPALIVE.1, |interval| interval.min(KEEPALIVE.1));
-            sockopt::set_socket_keepalive(&socket, true).map_err(failure)?;
-            sockopt::set_tcp_keepidle(&socket, idle).map_err(failure)?;
-            sockopt::set_tcp_keepintvl(&socket, interval).map_err(failure)?;
+            sockopt::set_socket_keepalive(&socket, true).map_err(connection_failure)?;
+            sockopt::set_tcp_keepidle(&socket, idle).map_err(connection_failure)?;
+            sockopt::set_tcp_keepintvl(&socket, interval).map_err(connection_failure)?;
         }
         let Some(tls) = tls else { return Ok((Box::new(socket), None)) };
         if self.config.get_ssl_negotiation() != SslNegotiation::Direct {
-            socket.write_all(&SSL_REQUEST).await.map_err(failure)?;
-            match socket.read_u8().await.map_err(failure)? {
+            socket.write_all(&SSL_REQUEST).await.map_err(connection_failure)?;
+            match socket.read_u8().await.map_err(connection_failure)? {
                 b'S' => {}
                 b'N' if self.config.get_ssl_mode() == SslMode::Prefer => return Ok((Box::new(socket), None)),
-                _ => return Err(failure("server does not support SSL, but SSL was required")),
+                _ => return Err(connection_failure("server does not support SSL, but SSL was required")),
             }
         }
         *has_tls = true;
-        let name = ServerName::try_from(name.clone()).map_err(failure)?;
-        let socket = TlsConnector::from(Arc::clone(tls)).connect(name, socket).await.map_err(failure)?;
-        let hash = socket.get_ref().1.peer_certificates().and_then(|chain| end_point(chain.first()?));
+        let name = ServerName::try_from(name.clone()).map_err(connection_failure)?;
+        let socket = TlsConnector::from(Arc::clone(tls)).connect(name, socket).await.map_err(connection_failure)?;
+        let hash = socket.get_ref().1.peer_certificates().and_then(|chain| tls_server_end_point(chain.first()?));
         Ok((Box::new(socket), hash))
     }
 
@@ -185,16 +187,16 @@ impl Candidate<'_> {
         user: &str,
         hash: Option<Vec<u8>>,
     ) -> SqlResult<()> {
-        let password = || self.config.get_password().ok_or_else(|| failure("no password supplied"));
+        let password = || self.config.get_password().ok_or_else(|| connection_failure("no password supplied"));
         let must_bind = self.config.get_channel_binding() == config::ChannelBinding::Require;
-        let unbound = || failure("channel binding is required, but the server does not use it");
+        let unbound = || connection_failure("channel binding is required, but the server does not use it");
         match connection.read().await? {
             Message::AuthenticationSasl(_) => {
                 let (mechanism, binding) = match must_bind {
                     true => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash.ok_or_else(unbound)?)),
                     false => (SCRAM_SHA_256, ChannelBinding::unsupported()),
                 };
-                scram(connection, mechanism, ScramSha256::new(password()?, binding)).await?;
+                run_scram_exchange(connection, mechanism, ScramSha256::new(password()?, binding)).await?;
             }
             Message::ErrorResponse(body) => return Err(server_error(&body)),
             _ if must_bind => return Err(unbound()),
@@ -207,24 +209,30 @@ impl Candidate<'_> {
                 let hashed = md5_hash(user.as_bytes(), password()?, request.salt());
                 connection.write(|message| frontend::password_message(hashed.as_bytes(), message)).await?;
             }
-            other => return Err(unexpected(other)),
+            other => return Err(unexpected_message_error(other)),
         }
         match connection.read().await? {
             Message::AuthenticationOk => Ok(()),
-            other => Err(unexpected(other)),
+            other => Err(unexpected_message_error(other)),
         }
     }
 }
 
-async fn scram(connection: &mut ReplicationConnection, mechanism: &str, mut exchange: ScramSha256) -> SqlResult<()> {
+async fn run_scram_exchange(
+    connection: &mut ReplicationConnection,
+    mechanism: &str,
+    mut exchange: ScramSha256,
+) -> SqlResult<()> {
     connection.write(|message| frontend::sasl_initial_response(mechanism, exchange.message(), message)).await?;
     match connection.read().await? {
-        Message::AuthenticationSaslContinue(challenge) => exchange.update(challenge.data()).map_err(failure)?,
-        other => return Err(unexpected(other)),
+        Message::AuthenticationSaslContinue(challenge) => {
+            exchange.update(challenge.data()).map_err(connection_failure)?
+        }
+        other => return Err(unexpected_message_error(other)),
     }
     connection.write(|message| frontend::sasl_response(exchange.message(), message)).await?;
     match connection.read().await? {
-        Message::AuthenticationSaslFinal(proof) => exchange.finish(proof.data()).map_err(failure),
-        other => Err(unexpected(other)),
+        Message::AuthenticationSaslFinal(proof) => exchange.finish(proof.data()).map_err(connection_failure),
+        other => Err(unexpected_message_error(other)),
     }
 }

@@ -15,7 +15,7 @@ use tools::postgres_client::ConnectionString;
 pub struct Publishers;
 
 /// Returns error 08006, for a connection that cannot be made or is lost.
-fn failure(reason: impl std::fmt::Display) -> SqlError {
+fn connection_failure(reason: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState::CONNECTION_FAILURE, format!("{reason:#}"))
 }
 
@@ -27,8 +27,9 @@ impl Connector for Publishers {
     }
 
     async fn connect(&self, connection_string: &str, application_name: &str) -> SqlResult<Box<dyn Connection>> {
-        let options = ConnectionString::parse(connection_string).map_err(failure)?;
-        let (mut config, tls) = (options.config().map_err(failure)?, options.tls().map_err(failure)?);
+        let options = ConnectionString::parse(connection_string).map_err(connection_failure)?;
+        let (mut config, tls) =
+            (options.config().map_err(connection_failure)?, options.tls().map_err(connection_failure)?);
         if config.get_application_name().is_none() {
             config.application_name(application_name);
         }

@@ -17,19 +17,19 @@ use proto::{
 };
 use tonic::{Request, Response, Status, async_trait};
 
-use super::services::{Answer, Services, done, sql_status};
+use super::services::{RpcResult, Services, done_response, sql_status};
 
-async fn packed(run: SortedRun) -> Result<Option<BackupFile>, Status> {
+async fn pack_run(run: SortedRun) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
 }
 
-async fn unpacked(content: Bytes) -> Result<SortedRun, Status> {
+async fn unpack_run(content: Bytes) -> Result<SortedRun, Status> {
     on_thread(move || format::unpack(&content)).await.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 #[async_trait]
 impl Backup for Services {
-    async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> Answer<Done> {
+    async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> RpcResult<Done> {
         let (gateway, SetBackupScheduleRequest { schedule }) = (self.gateway()?, request.into_inner());
         if let Some(schedule) = &schedule {
             backup::cluster::check_backup_schedule(gateway, schedule).await.map_err(sql_status)?;
@@ -38,42 +38,42 @@ impl Backup for Services {
             let prepared = prepare_location(schedule, cluster).await;
             prepared.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         }
-        done(backup::cluster::set_backup_schedule(gateway, schedule).await)
+        done_response(backup::cluster::set_backup_schedule(gateway, schedule).await)
     }
-    async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> Answer<GetBackupScheduleResponse> {
+    async fn get_backup_schedule(&self, _: Request<GetBackupScheduleRequest>) -> RpcResult<GetBackupScheduleResponse> {
         let state = backup::cluster::backup_schedule(self.gateway()?).await.map_err(sql_status)?;
         Ok(Response::new(GetBackupScheduleResponse { state }))
     }
-    async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> Answer<BeginBackupResponse> {
+    async fn begin_backup(&self, _: Request<BeginBackupRequest>) -> RpcResult<BeginBackupResponse> {
         let contents = backup::cluster::begin_backup(self.gateway()?).await.map_err(sql_status)?;
         tracing::info!(backup = contents.ts.0, "a backup begins");
         Ok(Response::new(BeginBackupResponse {
             hold: Some(BackupHold { id: contents.hold, ts: contents.ts.0 }),
             next_id: contents.next_id,
-            catalog: packed(contents.catalog).await?,
+            catalog: pack_run(contents.catalog).await?,
             ranges: contents.ranges.iter().map(Into::into).collect(),
         }))
     }
-    async fn renew_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
+    async fn renew_backup(&self, request: Request<BackupHold>) -> RpcResult<Done> {
         let BackupHold { id, ts } = request.into_inner();
-        done(backup::cluster::renew_backup(self.gateway()?, id, Timestamp(ts)).await)
+        done_response(backup::cluster::renew_backup(self.gateway()?, id, Timestamp(ts)).await)
     }
-    async fn end_backup(&self, request: Request<BackupHold>) -> Answer<Done> {
-        done(backup::cluster::end_backup(self.gateway()?, request.into_inner().id).await)
+    async fn end_backup(&self, request: Request<BackupHold>) -> RpcResult<Done> {
+        done_response(backup::cluster::end_backup(self.gateway()?, request.into_inner().id).await)
     }
-    async fn export(&self, request: Request<ExportRequest>) -> Answer<ExportResponse> {
+    async fn export(&self, request: Request<ExportRequest>) -> RpcResult<ExportResponse> {
         let ExportRequest { ts, range } = request.into_inner();
         let range = range.ok_or_else(|| Status::invalid_argument("an export needs a range"))?;
         let (run, resume_key) =
             backup::cluster::export(self.gateway()?, Timestamp(ts), range.into()).await.map_err(sql_status)?;
-        Ok(Response::new(ExportResponse { file: packed(run).await?, resume_key: resume_key.unwrap_or_default() }))
+        Ok(Response::new(ExportResponse { file: pack_run(run).await?, resume_key: resume_key.unwrap_or_default() }))
     }
-    async fn activity(&self, _: Request<ActivityRequest>) -> Answer<ActivityResponse> {
+    async fn activity(&self, _: Request<ActivityRequest>) -> RpcResult<ActivityResponse> {
         Ok(Response::new(ActivityResponse {
             sql_statements: self.sql_listener.counters().statements.load(Ordering::Relaxed),
         }))
     }
-    async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> Answer<BeginRestoreResponse> {
+    async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> RpcResult<BeginRestoreResponse> {
         let BeginRestoreRequest { ts, next_id, borders } = request.into_inner();
         let finished =
             !backup::cluster::begin_restore(self.gateway()?, Timestamp(ts), next_id).await.map_err(sql_status)?;
@@ -85,14 +85,15 @@ impl Backup for Services {
         }
         Ok(Response::new(BeginRestoreResponse { finished }))
     }
-    async fn restore_rows(&self, request: Request<RestoreRequest>) -> Answer<Done> {
+    async fn restore_rows(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
         let RestoreRequest { ts, content } = request.into_inner();
-        done(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpacked(content).await?).await)
+        done_response(backup::cluster::restore_run(self.gateway()?, Timestamp(ts), unpack_run(content).await?).await)
     }
-    async fn restore_catalog(&self, request: Request<RestoreRequest>) -> Answer<Done> {
+    async fn restore_catalog(&self, request: Request<RestoreRequest>) -> RpcResult<Done> {
         let RestoreRequest { ts, content } = request.into_inner();
-        let finished = backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &unpacked(content).await?).await;
-        done(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
+        let finished =
+            backup::cluster::finish_restore(self.gateway()?, Timestamp(ts), &unpack_run(content).await?).await;
+        done_response(finished.inspect(|()| tracing::info!(backup = ts, "a restore has finished")))
     }
 
     type RestoreDatabaseStream = super::call_streams::ResponseStream<proto::wire::RestoreDatabaseResponse>;
@@ -100,7 +101,7 @@ impl Backup for Services {
     async fn restore_database(
         &self,
         request: Request<tonic::Streaming<proto::wire::RestoreDatabaseRequest>>,
-    ) -> Answer<Self::RestoreDatabaseStream> {
+    ) -> RpcResult<Self::RestoreDatabaseStream> {
         Ok(Response::new(super::restore_database::start(self.sql_node()?, &self.tasks, request.into_inner())))
     }
 }

@@ -59,7 +59,7 @@ pub fn is_short(request: &KvRequest) -> bool {
 pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
-    lanes: usize,
+    streams_per_node: usize,
     /// The gRPC streams to each node, by address. Each node has `lanes` slots, whose streams are opened on first use.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
@@ -75,14 +75,14 @@ struct BatchStream {
 #[derive(Default)]
 struct StreamCalls {
     state: Mutex<CallState>,
-    sender: AtomicWaker,
+    sender_waker: AtomicWaker,
 }
 
 #[derive(Default)]
 struct CallState {
     last_id: u64,
-    unsent: KvRequestBatch,
-    unanswered: HashMap<u64, oneshot::Sender<Result<KvResponse, CallError>>>,
+    queued_requests: KvRequestBatch,
+    pending_responses: HashMap<u64, oneshot::Sender<Result<KvResponse, CallError>>>,
     is_closed: bool,
 }
 
@@ -95,16 +95,16 @@ struct PendingCall<'a> {
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let mut state = self.calls.state.lock();
-        if state.unanswered.remove(&self.id).is_none() {
+        if state.pending_responses.remove(&self.id).is_none() {
             return;
         }
-        let unsent = &mut state.unsent;
+        let unsent = &mut state.queued_requests;
         match unsent.ids.binary_search(&self.id) {
             Ok(at) => drop((unsent.ids.remove(at), unsent.requests.remove(at))),
             Err(_) => unsent.cancelled.push(self.id),
         }
         drop(state);
-        self.calls.sender.wake();
+        self.calls.sender_waker.wake();
     }
 }
 
@@ -112,7 +112,7 @@ impl BatchCalls {
     /// Creates the client, whose streams will run in `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        BatchCalls { channels, tasks, lanes: cores.div_ceil(2).min(MAX_STREAMS), streams: RwLock::default() }
+        BatchCalls { channels, tasks, streams_per_node: cores.div_ceil(2).min(MAX_STREAMS), streams: RwLock::default() }
     }
 
     /// Sends a request and waits for its response, without a timeout.
@@ -125,9 +125,9 @@ impl BatchCalls {
             }
             state.last_id += 1;
             let id = state.last_id;
-            state.unanswered.insert(id, sender);
-            state.unsent.ids.push(id);
-            state.unsent.requests.push(request);
+            state.pending_responses.insert(id, sender);
+            state.queued_requests.ids.push(id);
+            state.queued_requests.requests.push(request);
             PendingCall { calls: &stream.calls, id }
         };
         raftstore::wake_together(&stream.flush);
@@ -140,7 +140,7 @@ impl BatchCalls {
         thread_local! {
             static HASH: usize = BuildHasherDefault::<DefaultHasher>::default().hash_one(std::thread::current().id()) as usize;
         }
-        let lane = HASH.with(|hash| hash % self.lanes);
+        let lane = HASH.with(|hash| hash % self.streams_per_node);
         let open = |known_stream: &Option<Arc<BatchStream>>| {
             known_stream.clone().filter(|stream| !stream.calls.state.lock().is_closed)
         };
@@ -148,7 +148,7 @@ impl BatchCalls {
             return Ok(stream);
         }
         let mut streams = self.streams.write();
-        let place = &mut streams.entry(address.to_owned()).or_insert_with(|| vec![None; self.lanes])[lane];
+        let place = &mut streams.entry(address.to_owned()).or_insert_with(|| vec![None; self.streams_per_node])[lane];
         open(place).map_or_else(|| Ok(place.insert(self.connect(address)?).clone()), Ok)
     }
 
@@ -159,7 +159,7 @@ impl BatchCalls {
         let channel = channel.map_err(|error| CallError::Unreachable(format!("{address}: {error}")))?;
         let (task_calls, address, (closing, closed)) = (calls.clone(), address.to_owned(), oneshot::channel::<()>());
         connection.executor().execute(Box::pin(async move {
-            let Err(status) = task_calls.exchange(channel).await;
+            let Err(status) = task_calls.run_stream(channel).await;
             task_calls.close(&call_error(&address, &status));
             drop(closing);
         }));
@@ -170,10 +170,10 @@ impl BatchCalls {
         let flush = move || match tokio::task::try_id() {
             // The caller is a tokio task. Waking the stream's task is cheap here, because it runs next on the same
             // worker.
-            Some(_) => woken.sender.wake(),
+            Some(_) => woken.sender_waker.wake(),
             // The caller is a session that runs on its own thread. Poll the gRPC connection on this thread, to avoid
             // waking a tokio worker.
-            None => connection.inline(|| woken.sender.wake()),
+            None => connection.inline(|| woken.sender_waker.wake()),
         };
         Ok(Arc::new(BatchStream { calls, flush: Arc::new(flush) }))
     }
@@ -182,14 +182,14 @@ impl BatchCalls {
 impl StreamCalls {
     /// Opens the gRPC stream, sends the queued requests, and passes each response to its caller, until the stream
     /// fails.
-    async fn exchange(self: &Arc<Self>, channel: Channel) -> Result<std::convert::Infallible, Status> {
+    async fn run_stream(self: &Arc<Self>, channel: Channel) -> Result<std::convert::Infallible, Status> {
         let (client, task_self) = (KvClient::new(channel), self.clone());
         let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
         let requests = futures::stream::poll_fn(move |context| task_self.poll_batch(context));
         let mut responses = client.batch_call(requests).await?.into_inner();
         while let Some(KvResponseBatch { ids, responses }) = responses.message().await? {
             for (id, response) in ids.into_iter().zip(responses) {
-                let caller = self.state.lock().unanswered.remove(&id);
+                let caller = self.state.lock().pending_responses.remove(&id);
                 if let Some(caller) = caller {
                     // The caller may have given up meanwhile.
                     let _ = caller.send(Ok(response));
@@ -200,8 +200,8 @@ impl StreamCalls {
     }
 
     fn poll_batch(&self, context: &mut Context<'_>) -> Poll<Option<KvRequestBatch>> {
-        self.sender.register(context.waker());
-        let unsent = &mut self.state.lock().unsent;
+        self.sender_waker.register(context.waker());
+        let unsent = &mut self.state.lock().queued_requests;
         if unsent.ids.is_empty() && unsent.cancelled.is_empty() {
             return Poll::Pending;
         }
@@ -212,8 +212,8 @@ impl StreamCalls {
 
     fn close(&self, error: &CallError) {
         let state = std::mem::replace(&mut *self.state.lock(), CallState { is_closed: true, ..CallState::default() });
-        for (id, caller) in state.unanswered {
-            let error = match (error, state.unsent.ids.binary_search(&id)) {
+        for (id, caller) in state.pending_responses {
+            let error = match (error, state.queued_requests.ids.binary_search(&id)) {
                 (CallError::Lost(reason), Ok(_)) => CallError::Unreachable(reason.clone()),
                 _ => error.clone(),
             };

@@ -28,7 +28,7 @@ pub type ResponseStream<A> = BoxStream<'static, Result<A, Status>>;
 
 struct CallStream<Q, A> {
     requests: mpsc::UnboundedSender<Q>,
-    answers: Streaming<A>,
+    responses: Streaming<A>,
 }
 
 /// A pool of idle gRPC streams for one RPC method, by node address. Each call borrows a stream or opens a new one.
@@ -48,7 +48,7 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
     {
         let ended = || Status::unavailable("the stream ended without an answer");
         let is_small = request.encoded_len() <= KEPT_MESSAGE_BYTES;
-        let mut stream = match self.take(address) {
+        let mut stream = match self.take_idle(address) {
             Some(stream) => {
                 stream.requests.unbounded_send(request).map_err(|_| ended())?;
                 stream
@@ -56,27 +56,27 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
             None => {
                 let (requests, sent) = mpsc::unbounded();
                 requests.unbounded_send(request).map_err(|_| ended())?;
-                CallStream { requests, answers: Box::pin(open(sent)).await?.into_inner() }
+                CallStream { requests, responses: Box::pin(open(sent)).await?.into_inner() }
             }
         };
-        let answer = stream.answers.message().await?.ok_or_else(ended)?;
+        let answer = stream.responses.message().await?.ok_or_else(ended)?;
         if is_small && answer.encoded_len() <= KEPT_MESSAGE_BYTES {
-            self.keep(address, stream);
+            self.return_idle(address, stream);
         }
         Ok(answer)
     }
 
     /// Takes an idle stream that is still connected. A request sent on a broken one would fail with an unknown outcome.
-    fn take(&self, address: &str) -> Option<CallStream<Q, A>> {
+    fn take_idle(&self, address: &str) -> Option<CallStream<Q, A>> {
         loop {
             let mut stream = self.0.lock().get_mut(address)?.pop()?;
-            if !stream.requests.is_closed() && stream.answers.message().now_or_never().is_none() {
+            if !stream.requests.is_closed() && stream.responses.message().now_or_never().is_none() {
                 return Some(stream);
             }
         }
     }
 
-    fn keep(&self, address: &str, stream: CallStream<Q, A>) {
+    fn return_idle(&self, address: &str, stream: CallStream<Q, A>) {
         let mut idle = self.0.lock();
         match idle.get_mut(address) {
             Some(streams) if streams.len() >= IDLE_STREAMS => {}

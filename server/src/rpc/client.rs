@@ -85,7 +85,7 @@ pub(super) async fn with_timeout<T>(
     answer.unwrap_or_else(|_| Err(CallError::Lost(format!("{address}: nothing within {limit:?}"))))
 }
 
-async fn ended<T>(
+async fn call_with_timeout<T>(
     address: &str,
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
@@ -93,7 +93,7 @@ async fn ended<T>(
     with_timeout(address, limit, async { call.await.map_err(|status| call_error(address, &status)) }).await
 }
 
-fn limit(header: &Option<RequestHeader>) -> Duration {
+fn call_timeout(header: &Option<RequestHeader>) -> Duration {
     match header.as_ref().map_or(0, |h| h.deadline_ms) {
         0 => CALL_TIMEOUT,
         ms => Duration::from_millis(ms) + ANSWER_GRACE,
@@ -104,32 +104,33 @@ fn limit(header: &Option<RequestHeader>) -> Duration {
 impl NodeRpc for GrpcRpc {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
         let mut client = FoundingClient::new(self.channel(address)?);
-        ended(address, CALL_TIMEOUT, client.probe(request)).await.map(Response::into_inner)
+        call_with_timeout(address, CALL_TIMEOUT, client.probe(request)).await.map(Response::into_inner)
     }
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError> {
         let mut client = FoundingClient::new(self.channel(address)?);
-        ended(address, CALL_TIMEOUT, client.accept(request)).await.map(Response::into_inner)
+        call_with_timeout(address, CALL_TIMEOUT, client.accept(request)).await.map(Response::into_inner)
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {
         let open = |sent| async move { self.pd_client(address)?.call(sent).await };
-        ended(address, limit(&request.header), self.pd.call(address, request, open)).await
+        call_with_timeout(address, call_timeout(&request.header), self.pd.call(address, request, open)).await
     }
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError> {
         let limit = CALL_TIMEOUT + Duration::from_millis(request.listen_ms);
         let open = |sent| async move { self.pd_client(address)?.heartbeat(sent).await };
-        ended(address, limit, self.heartbeats.call(address, request, open)).await
+        call_with_timeout(address, limit, self.heartbeats.call(address, request, open)).await
     }
     async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
         crate::telemetry::inject(&mut request);
         if is_short(&request) {
-            return with_timeout(address, limit(&request.header), self.short_kv.call(address, request)).await;
+            return with_timeout(address, call_timeout(&request.header), self.short_kv.call(address, request)).await;
         }
         let open = |sent| async move { self.kv_client(address)?.call(sent).await };
-        Box::pin(ended(address, limit(&request.header), self.bulk_kv.call(address, request, open))).await
+        Box::pin(call_with_timeout(address, call_timeout(&request.header), self.bulk_kv.call(address, request, open)))
+            .await
     }
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError> {
         let mut client = RaftClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        ended(address, CALL_TIMEOUT, client.verify(request)).await.map(Response::into_inner)
+        call_with_timeout(address, CALL_TIMEOUT, client.verify(request)).await.map(Response::into_inner)
     }
 }
 

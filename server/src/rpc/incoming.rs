@@ -78,7 +78,7 @@ pub fn admitted(
         let (tls, slots, node, tasks) = (tls.clone(), slots.clone(), node.clone(), tasks.clone());
         async move {
             let identified = permit
-                .unless_evicted(async { timeout(preauth_limit::DEADLINE, identify(stream, &permit, tls)).await? })
+                .unless_evicted(async { timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls)).await? })
                 .await;
             let (socket, caller, asks_for_relay) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
@@ -105,7 +105,7 @@ async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemap
 }
 
 /// Returns the connection after its handshake, the caller, and whether the caller asks for a relay.
-async fn identify(
+async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
     tls: Option<Arc<Tls>>,

@@ -21,14 +21,14 @@ pub(super) fn describe_keys(catalog: &CatalogSnapshot, keys: &[Bytes]) -> Vec<St
         let range = table_range(SQL_KEYSPACE, id);
         let name = names.within(&range).next();
         match tables.get(&id).zip(name) {
-            Some((table, name)) => table_key(table, name, key),
-            None => unnamed_key(id, rest),
+            Some((table, name)) => describe_table_key(table, name, key),
+            None => describe_unnamed_key(id, rest),
         }
     };
     keys.iter().map(describe).collect()
 }
 
-fn table_key(table: &TableDescriptor, name: &str, key: &[u8]) -> String {
+fn describe_table_key(table: &TableDescriptor, name: &str, key: &[u8]) -> String {
     let index = index_name(table, key).map(|index| format!("@{index}")).unwrap_or_default();
     match key.len() <= PREFIX_LEN {
         true => format!("start of {name}{index}"),
@@ -37,7 +37,7 @@ fn table_key(table: &TableDescriptor, name: &str, key: &[u8]) -> String {
 }
 
 /// Formats a key whose storage id is that of a system table, of a dropped table, or of none. `rest` follows the id.
-fn unnamed_key(id: u32, rest: &[u8]) -> String {
+fn describe_unnamed_key(id: u32, rest: &[u8]) -> String {
     let kind = if id < FIRST_USER_TABLE { "system table" } else { "table id" };
     match rest.is_empty() {
         true => format!("start of {kind} {id}"),

@@ -15,7 +15,7 @@ use tonic::{Code, Request, Response};
 
 use super::{
     client::{call_error, with_timeout},
-    services::{Answer, Services},
+    services::{RpcResult, Services},
 };
 
 /// The timeout of a ping. The link counts as down before then.
@@ -26,21 +26,22 @@ const PADDING: bytes::Bytes = bytes::Bytes::from_static(&[0; 1500]);
 /// Pings other nodes, and sets the routes to them.
 pub struct GrpcLinks {
     /// Connections for pings alone. They ignore `routes`, and no other traffic delays them.
-    direct: Channels,
+    ping_channels: Channels,
     routes: Arc<Routes>,
 }
 
 impl GrpcLinks {
     /// Creates the driver for the connections that follow `routes`.
     pub fn new(tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Self {
-        GrpcLinks { direct: Channels::new(tls), routes }
+        GrpcLinks { ping_channels: Channels::new(tls), routes }
     }
 }
 
 #[async_trait]
 impl LinkDriver for GrpcLinks {
     async fn ping(&self, address: &str, request: PingRequest) -> Result<PingResponse, CallError> {
-        let channel = self.direct.to(&address.into()).map_err(|error| CallError::Unreachable(error.to_string()))?;
+        let channel =
+            self.ping_channels.to(&address.into()).map_err(|error| CallError::Unreachable(error.to_string()))?;
         let call = async {
             match LinksClient::new(channel).ping(PingRequest { padding: PADDING, ..request }).await {
                 Ok(response) => Ok(response.into_inner()),
@@ -59,7 +60,7 @@ impl LinkDriver for GrpcLinks {
 
 #[async_trait]
 impl Links for Services {
-    async fn ping(&self, request: Request<PingRequest>) -> Answer<PingResponse> {
+    async fn ping(&self, request: Request<PingRequest>) -> RpcResult<PingResponse> {
         Ok(Response::new(PingResponse { padding: PADDING, ..self.node.ping(request.get_ref()) }))
     }
 }

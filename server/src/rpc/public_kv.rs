@@ -35,7 +35,7 @@ const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);
 /// The default and maximum timeout of a call. It is longer than the kv client's own retries.
 const LONGEST_CALL: Duration = Duration::from_secs(20);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 impl Services {
     fn public_kv(&self) -> Result<Core, Status> {
@@ -82,7 +82,7 @@ enum Privilege {
 }
 
 /// Returns the call's timeout from `grpc-timeout` (digits and a unit), at most `LONGEST_CALL`.
-fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
+fn call_timeout(metadata: &MetadataMap) -> Result<Duration, Status> {
     let Some(text) = metadata.get("grpc-timeout") else { return Ok(LONGEST_CALL) };
     let parsed = text.to_str().ok().and_then(|text| {
         let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -107,14 +107,14 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
 async fn with_timeout<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
     let own_timeout = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
     match select(std::pin::pin!(call), SystemClock.sleep(own_timeout)).await {
-        Either::Left((answer, _)) => answer.map_err(status),
+        Either::Left((answer, _)) => answer.map_err(to_status),
         Either::Right(_) => {
             Err(Status::deadline_exceeded(format!("not done within {patience:?}; a write may be made yet")))
         }
     }
 }
 
-fn status(error: SpaceError) -> Status {
+fn to_status(error: SpaceError) -> Status {
     let text = error.to_string();
     match error {
         SpaceError::Bad(_) => Status::invalid_argument(text),
@@ -150,14 +150,14 @@ fn to_wire(namespace: Namespace) -> wire::Namespace {
     wire::Namespace { name: namespace.name, mode: mode as i32 }
 }
 
-fn pairs(rows: Vec<(Bytes, Bytes)>) -> Vec<KeyValue> {
+fn to_key_values(rows: Vec<(Bytes, Bytes)>) -> Vec<KeyValue> {
     rows.into_iter().map(|(key, value)| KeyValue { key, value }).collect()
 }
 
 #[async_trait]
 impl PublicKv for Services {
-    async fn create_namespace(&self, request: Request<CreateNamespaceRequest>) -> Answer<CreateNamespaceResponse> {
-        let patience = patience(request.metadata())?;
+    async fn create_namespace(&self, request: Request<CreateNamespaceRequest>) -> RpcResult<CreateNamespaceResponse> {
+        let patience = call_timeout(request.metadata())?;
         let namespace = request.get_ref().namespace.clone().unwrap_or_default();
         self.authorize(&request, &namespace.name, &[Update])?;
         let mode = match namespace.mode() {
@@ -171,8 +171,8 @@ impl PublicKv for Services {
         Ok(Response::new(CreateNamespaceResponse { namespace: Some(to_wire(created)) }))
     }
 
-    async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> Answer<ListNamespacesResponse> {
-        let found = with_timeout(patience(request.metadata())?, self.public_kv()?.list()).await?;
+    async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> RpcResult<ListNamespacesResponse> {
+        let found = with_timeout(call_timeout(request.metadata())?, self.public_kv()?.list()).await?;
         let mut namespaces = Vec::new();
         for namespace in found {
             let held_privileges = self.privileges(&request, &namespace.name)?;
@@ -181,17 +181,17 @@ impl PublicKv for Services {
         Ok(Response::new(ListNamespacesResponse { namespaces }))
     }
 
-    async fn read(&self, request: Request<ReadRequest>) -> Answer<ReadResponse> {
-        let patience = patience(request.metadata())?;
+    async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
+        let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ReadRequest { namespace, keys } = request.into_inner();
         let values = with_timeout(patience, self.public_kv()?.get(&namespace, &keys)).await?;
         let found = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
-        Ok(Response::new(ReadResponse { pairs: pairs(found.collect()) }))
+        Ok(Response::new(ReadResponse { pairs: to_key_values(found.collect()) }))
     }
 
-    async fn write(&self, request: Request<WriteRequest>) -> Answer<WriteResponse> {
-        let patience = patience(request.metadata())?;
+    async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
+        let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Update])?;
         let WriteRequest { namespace, changes } = request.into_inner();
         let changes: Vec<_> = changes.into_iter().map(|c| (c.key, c.value)).collect();
@@ -199,8 +199,8 @@ impl PublicKv for Services {
         Ok(Response::new(WriteResponse {}))
     }
 
-    async fn compare_and_swap(&self, request: Request<CompareAndSwapRequest>) -> Answer<CompareAndSwapResponse> {
-        let patience = patience(request.metadata())?;
+    async fn compare_and_swap(&self, request: Request<CompareAndSwapRequest>) -> RpcResult<CompareAndSwapResponse> {
+        let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select, Update])?;
         let CompareAndSwapRequest { namespace, key, expected, value } = request.into_inner();
         let core = self.public_kv()?;
@@ -210,13 +210,13 @@ impl PublicKv for Services {
         Ok(Response::new(CompareAndSwapResponse { swapped: swapped.is_ok(), current }))
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Answer<ListResponse> {
-        let patience = patience(request.metadata())?;
+    async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
+        let patience = call_timeout(request.metadata())?;
         self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ListRequest { namespace, start_key, end_key, limit, reverse, keys_only, token } = request.into_inner();
         let query = ScanQuery { start: start_key, end: end_key, limit: limit as usize, reverse, keys_only, token };
         let page = with_timeout(patience, self.public_kv()?.scan(&namespace, &query)).await?;
-        Ok(Response::new(ListResponse { pairs: pairs(page.rows), token: page.token }))
+        Ok(Response::new(ListResponse { pairs: to_key_values(page.rows), token: page.token }))
     }
 }
 
@@ -229,7 +229,7 @@ mod tests {
         let read = |text: &'static str| {
             let mut metadata = MetadataMap::new();
             metadata.insert("grpc-timeout", tonic::metadata::MetadataValue::from_static(text));
-            patience(&metadata)
+            call_timeout(&metadata)
         };
         assert_eq!(read("250m").unwrap(), Duration::from_millis(250));
         assert_eq!(read("3S").unwrap(), Duration::from_secs(3));
@@ -237,16 +237,16 @@ mod tests {
         for bad in ["", "m", "-1m", "+1m", "123456789m", "1x"] {
             assert!(read(bad).is_err(), "{bad}");
         }
-        assert_eq!(patience(&MetadataMap::new()).unwrap(), LONGEST_CALL);
+        assert_eq!(call_timeout(&MetadataMap::new()).unwrap(), LONGEST_CALL);
     }
 
     #[test]
     fn every_refusal_has_its_code() {
-        let code = |e: Error| status(e.into()).code();
+        let code = |e: Error| to_status(e.into()).code();
         assert_eq!(code(Error::CommitUnknown("x".into())), tonic::Code::Unknown);
         assert_eq!(code(Error::Conflict { key: Bytes::new() }), tonic::Code::Aborted);
         assert_eq!(code(Error::Unavailable("x".into())), tonic::Code::Unavailable);
-        assert_eq!(status(SpaceError::NoNamespace("x".into())).code(), tonic::Code::NotFound);
-        assert_eq!(status(SpaceError::Bad("x".into())).code(), tonic::Code::InvalidArgument);
+        assert_eq!(to_status(SpaceError::NoNamespace("x".into())).code(), tonic::Code::NotFound);
+        assert_eq!(to_status(SpaceError::Bad("x".into())).code(), tonic::Code::InvalidArgument);
     }
 }

@@ -25,21 +25,21 @@ use tonic::{Status, Streaming};
 
 use super::{call_streams::ResponseStream, services::sql_status};
 
-type Responses = Sender<Result<RestoreDatabaseResponse, Status>>;
+type ResponseSender = Sender<Result<RestoreDatabaseResponse, Status>>;
 
 /// The backup that the caller of RestoreDatabase reads for this node.
 struct RemoteBackup {
     requests: Streaming<RestoreDatabaseRequest>,
-    responses: Responses,
+    responses: ResponseSender,
 }
 
-fn disconnected() -> SqlError {
+fn disconnected_error() -> SqlError {
     SqlError::new(SqlState::CONNECTION_FAILURE, "flaredb restore has stopped sending the backup")
 }
 
 impl RemoteBackup {
     async fn receive(&mut self) -> SqlResult<RequestStep> {
-        self.requests.message().await.ok().flatten().and_then(|request| request.step).ok_or_else(disconnected)
+        self.requests.message().await.ok().flatten().and_then(|request| request.step).ok_or_else(disconnected_error)
     }
 
     /// Asks for the ranges `wanted_ranges`, if there are any. Returns the next records, or `None` at the end of the
@@ -47,12 +47,12 @@ impl RemoteBackup {
     async fn next_records(&mut self, wanted_ranges: Option<Vec<KeyRange>>) -> SqlResult<Option<Records>> {
         if let Some(ranges) = wanted_ranges {
             let step = Some(Step::Wanted(Wanted { ranges: ranges.iter().map(Into::into).collect() }));
-            self.responses.send(Ok(RestoreDatabaseResponse { step })).await.map_err(|_| disconnected())?;
+            self.responses.send(Ok(RestoreDatabaseResponse { step })).await.map_err(|_| disconnected_error())?;
         }
         let content: Bytes = match self.receive().await? {
             RequestStep::Content(content) => content,
             RequestStep::End(_) => return Ok(None),
-            RequestStep::Names(_) => return Err(disconnected()),
+            RequestStep::Names(_) => return Err(disconnected_error()),
         };
         let run = on_thread(move || format::unpack(&content)).await;
         let run = run.map_err(|error| SqlError::new(SqlState::DATA_CORRUPTED, error.to_string()))?;

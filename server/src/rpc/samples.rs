@@ -3,11 +3,11 @@
 use tonic::{Request, Response, async_trait};
 use web_console::wire::{ListSamplesRequest, ListSamplesResponse, samples_server::Samples};
 
-use super::services::{Answer, Services};
+use super::services::{RpcResult, Services};
 
 #[async_trait]
 impl Samples for Services {
-    async fn list(&self, request: Request<ListSamplesRequest>) -> Answer<ListSamplesResponse> {
+    async fn list(&self, request: Request<ListSamplesRequest>) -> RpcResult<ListSamplesResponse> {
         let samples = self.node.store().map(|store| self.console.samples_after(store.0, request.get_ref().after_ms));
         Ok(Response::new(ListSamplesResponse { samples: samples.unwrap_or_default() }))
     }

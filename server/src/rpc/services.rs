@@ -60,7 +60,7 @@ pub struct Services {
     pub server: std::sync::Weak<crate::process::Server>,
 }
 
-pub(super) type Answer<T> = Result<Response<T>, Status>;
+pub(super) type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Serves a kv request from another node. If the caller traces the request, this node's work joins the same trace.
 fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse> {
@@ -73,7 +73,7 @@ impl Kv for Services {
     type CallStream = ResponseStream<KvResponse>;
     type BatchCallStream = ResponseStream<KvResponseBatch>;
 
-    async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Answer<Self::CallStream> {
+    async fn call(&self, requests: Request<Streaming<KvRequest>>) -> RpcResult<Self::CallStream> {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
             let (node, (mut done, response)) = (services.node.clone(), oneshot::channel());
             let work = async move {
@@ -90,7 +90,7 @@ impl Kv for Services {
         }))
     }
 
-    async fn batch_call(&self, batches: Request<Streaming<KvRequestBatch>>) -> Answer<Self::BatchCallStream> {
+    async fn batch_call(&self, batches: Request<Streaming<KvRequestBatch>>) -> RpcResult<Self::BatchCallStream> {
         let node = self.node.clone();
         Ok(Response::new(answer_batches(&self.tasks, batches.into_inner(), move |request| {
             let node = node.clone();
@@ -104,18 +104,18 @@ impl Pd for Services {
     type CallStream = ResponseStream<PdResponse>;
     type HeartbeatStream = ResponseStream<HeartbeatResponse>;
 
-    async fn call(&self, requests: Request<Streaming<PdRequest>>) -> Answer<Self::CallStream> {
+    async fn call(&self, requests: Request<Streaming<PdRequest>>) -> RpcResult<Self::CallStream> {
         Ok(answers(&self.node, requests.into_inner(), |node, request| async move { node.pd(request).await }))
     }
 
-    async fn heartbeat(&self, reports: Request<Streaming<HeartbeatRequest>>) -> Answer<Self::HeartbeatStream> {
+    async fn heartbeat(&self, reports: Request<Streaming<HeartbeatRequest>>) -> RpcResult<Self::HeartbeatStream> {
         Ok(answers(&self.node, reports.into_inner(), |node, report| async move { node.heartbeat(report).await }))
     }
 }
 
 #[async_trait]
 impl Raft for Services {
-    async fn stream(&self, frames: Request<Streaming<RaftFrame>>) -> Answer<RaftStreamClosed> {
+    async fn stream(&self, frames: Request<Streaming<RaftFrame>>) -> RpcResult<RaftStreamClosed> {
         let mut frames = frames.into_inner();
         while let Some(frame) = frames.message().await? {
             if let Err(reason) = self.node.raft(frame) {
@@ -125,11 +125,11 @@ impl Raft for Services {
         Ok(Response::new(RaftStreamClosed { reason: "the sender ended it".into() }))
     }
 
-    async fn verify(&self, request: Request<VerifyRequest>) -> Answer<VerifyResponse> {
+    async fn verify(&self, request: Request<VerifyRequest>) -> RpcResult<VerifyResponse> {
         Ok(Response::new(self.node.verify(request.into_inner()).await))
     }
 
-    async fn snapshot(&self, chunks: Request<Streaming<SnapshotChunk>>) -> Answer<SnapshotReceived> {
+    async fn snapshot(&self, chunks: Request<Streaming<SnapshotChunk>>) -> RpcResult<SnapshotReceived> {
         let received = snapshots::receive(chunks.into_inner(), |head| self.node.receive_snapshot(head)).await;
         Ok(Response::new(SnapshotReceived { refusal: received.err().unwrap_or_default() }))
     }
@@ -137,10 +137,10 @@ impl Raft for Services {
 
 #[async_trait]
 impl Founding for Services {
-    async fn probe(&self, request: Request<ProbeRequest>) -> Answer<ProbeResponse> {
+    async fn probe(&self, request: Request<ProbeRequest>) -> RpcResult<ProbeResponse> {
         Ok(Response::new(self.node.probe(&request.into_inner())))
     }
-    async fn accept(&self, request: Request<AcceptRequest>) -> Answer<AcceptResponse> {
+    async fn accept(&self, request: Request<AcceptRequest>) -> RpcResult<AcceptResponse> {
         Ok(Response::new(self.node.accept(request.into_inner())))
     }
 }
@@ -171,11 +171,11 @@ pub(super) fn sql_status(error: SqlError) -> Status {
     if passes { Status::unavailable(message) } else { Status::failed_precondition(message) }
 }
 
-pub(super) fn done(result: SqlResult<()>) -> Answer<Done> {
+pub(super) fn done_response(result: SqlResult<()>) -> RpcResult<Done> {
     result.map(|()| Response::new(Done {})).map_err(sql_status)
 }
 
-fn status(error: PdError) -> Status {
+fn pd_error_status(error: PdError) -> Status {
     match error {
         PdError::Unavailable(_) => Status::unavailable(error.to_string()),
         PdError::Refused(_) => Status::failed_precondition(error.to_string()),
@@ -184,79 +184,81 @@ fn status(error: PdError) -> Status {
 
 #[async_trait]
 impl Admin for Services {
-    async fn cluster_status(&self, _: Request<ClusterStatusRequest>) -> Answer<ClusterStatusResponse> {
-        let pd_status = self.pd()?.cluster_status().await.map_err(status)?;
+    async fn cluster_status(&self, _: Request<ClusterStatusRequest>) -> RpcResult<ClusterStatusResponse> {
+        let pd_status = self.pd()?.cluster_status().await.map_err(pd_error_status)?;
         Ok(Response::new(ClusterStatusResponse { serves_sql: self.gateway().is_ok(), ..pd_status }))
     }
-    async fn list_stores(&self, _: Request<GetStoresRequest>) -> Answer<GetStoresResponse> {
-        Ok(Response::new(GetStoresResponse { stores: self.pd()?.stores().await.map_err(status)? }))
+    async fn list_stores(&self, _: Request<GetStoresRequest>) -> RpcResult<GetStoresResponse> {
+        Ok(Response::new(GetStoresResponse { stores: self.pd()?.stores().await.map_err(pd_error_status)? }))
     }
-    async fn list_regions(&self, request: Request<ScanRegionsRequest>) -> Answer<ScanRegionsResponse> {
+    async fn list_regions(&self, request: Request<ScanRegionsRequest>) -> RpcResult<ScanRegionsResponse> {
         let ScanRegionsRequest { range, limit } = request.into_inner();
         let range = range.map(KeyRange::from).unwrap_or_default();
         let limit = if limit == 0 { REGIONS_PAGE } else { limit.min(REGIONS_PAGE) };
-        let regions = self.pd()?.regions(&range, limit).await.map_err(status)?;
+        let regions = self.pd()?.regions(&range, limit).await.map_err(pd_error_status)?;
         Ok(Response::new(ScanRegionsResponse { regions }))
     }
-    async fn find_region(&self, request: Request<FindRegionRequest>) -> Answer<FindRegionResponse> {
-        Ok(Response::new(self.pd()?.find_region(request.into_inner()).await.map_err(status)?))
+    async fn find_region(&self, request: Request<FindRegionRequest>) -> RpcResult<FindRegionResponse> {
+        Ok(Response::new(self.pd()?.find_region(request.into_inner()).await.map_err(pd_error_status)?))
     }
-    async fn plan(&self, request: Request<PlanRequest>) -> Answer<PlanResponse> {
-        Ok(Response::new(self.pd()?.plan(request.into_inner()).await.map_err(status)?))
+    async fn plan(&self, request: Request<PlanRequest>) -> RpcResult<PlanResponse> {
+        Ok(Response::new(self.pd()?.plan(request.into_inner()).await.map_err(pd_error_status)?))
     }
-    async fn list_operators(&self, request: Request<OperatorsRequest>) -> Answer<OperatorsResponse> {
-        Ok(Response::new(self.pd()?.operators(request.into_inner()).await.map_err(status)?))
+    async fn list_operators(&self, request: Request<OperatorsRequest>) -> RpcResult<OperatorsResponse> {
+        Ok(Response::new(self.pd()?.operators(request.into_inner()).await.map_err(pd_error_status)?))
     }
-    async fn cancel_operator(&self, request: Request<CancelOperatorRequest>) -> Answer<CancelOperatorResponse> {
-        Ok(Response::new(self.pd()?.cancel_operator(request.into_inner().id).await.map_err(status)?))
+    async fn cancel_operator(&self, request: Request<CancelOperatorRequest>) -> RpcResult<CancelOperatorResponse> {
+        Ok(Response::new(self.pd()?.cancel_operator(request.into_inner().id).await.map_err(pd_error_status)?))
     }
-    async fn change_store(&self, request: Request<StoreChangeRequest>) -> Answer<StoreChangeResponse> {
-        Ok(Response::new(self.pd()?.change_store(request.into_inner()).await.map_err(status)?))
+    async fn change_store(&self, request: Request<StoreChangeRequest>) -> RpcResult<StoreChangeResponse> {
+        Ok(Response::new(self.pd()?.change_store(request.into_inner()).await.map_err(pd_error_status)?))
     }
-    async fn find_table(&self, request: Request<FindTableRequest>) -> Answer<FindTableResponse> {
+    async fn find_table(&self, request: Request<FindTableRequest>) -> RpcResult<FindTableResponse> {
         let found = self.gateway()?.table_range(&request.into_inner().name);
         let range = found.map_err(|error| Status::not_found(error.message.clone()))?;
         Ok(Response::new(FindTableResponse { range: Some((&range).into()) }))
     }
-    async fn describe_keys(&self, request: Request<DescribeKeysRequest>) -> Answer<DescribeKeysResponse> {
+    async fn describe_keys(&self, request: Request<DescribeKeysRequest>) -> RpcResult<DescribeKeysResponse> {
         let texts = key_text::describe_keys(&self.gateway()?.known_catalog(), &request.get_ref().keys);
         Ok(Response::new(DescribeKeysResponse { texts }))
     }
-    async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> Answer<VerifyRegionResponse> {
+    async fn verify_region(&self, request: Request<VerifyRegionRequest>) -> RpcResult<VerifyRegionResponse> {
         self.pd()?;
-        Ok(Response::new(self.node.verifier().verify(&request.into_inner()).await.map_err(status)?))
+        Ok(Response::new(self.node.verifier().verify(&request.into_inner()).await.map_err(pd_error_status)?))
     }
-    async fn set_password(&self, request: Request<SetPasswordRequest>) -> Answer<Done> {
+    async fn set_password(&self, request: Request<SetPasswordRequest>) -> RpcResult<Done> {
         let SetPasswordRequest { role, verifier } = request.into_inner();
         // Validate the SCRAM verifier first. A valid one contains no quote, so it is safe to embed in the SQL
         // statement.
         verifier.parse::<Verifier>().map_err(Status::invalid_argument)?;
         let statement = format!("ALTER ROLE {} LOGIN VALID UNTIL 'infinity' PASSWORD '{verifier}'", quoted(&role));
-        done(self.sql_node()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))
+        done_response(
+            self.sql_node()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")),
+        )
     }
-    async fn reset_login_rules(&self, _: Request<ResetLoginRulesRequest>) -> Answer<Done> {
-        done(
+    async fn reset_login_rules(&self, _: Request<ResetLoginRulesRequest>) -> RpcResult<Done> {
+        done_response(
             self.sql_node()?
                 .administer("ALTER SYSTEM RESET hba")
                 .await
                 .inspect(|()| tracing::info!("ctl has reset the login rules")),
         )
     }
-    async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> Answer<ClusterVersion> {
-        Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(status)?))
+    async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> RpcResult<ClusterVersion> {
+        Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(pd_error_status)?))
     }
-    async fn diagnose(&self, _: Request<DiagnoseRequest>) -> Answer<DiagnoseResponse> {
+    async fn diagnose(&self, _: Request<DiagnoseRequest>) -> RpcResult<DiagnoseResponse> {
         let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
         Ok(Response::new(DiagnoseResponse { files: crate::diagnostics::files(&server) }))
     }
-    async fn schedulers(&self, request: Request<SchedulersRequest>) -> Answer<SchedulersResponse> {
-        Ok(Response::new(self.pd()?.schedulers(request.into_inner()).await.map_err(status)?))
+    async fn schedulers(&self, request: Request<SchedulersRequest>) -> RpcResult<SchedulersResponse> {
+        Ok(Response::new(self.pd()?.schedulers(request.into_inner()).await.map_err(pd_error_status)?))
     }
 }
 
 #[async_trait]
 impl Integrity for Services {
-    async fn check_tables(&self, request: Request<CheckTablesRequest>) -> Answer<CheckTablesResponse> {
+    async fn check_tables(&self, request: Request<CheckTablesRequest>) -> RpcResult<CheckTablesResponse> {
         self.sql_node()?.check_tables(request.get_ref()).await.map(Response::new).map_err(sql_status)
     }
 }

@@ -36,7 +36,7 @@ const TRANSFER_TIMES: u32 = 4;
 const SILENCE: Duration = Duration::from_secs(20);
 
 /// Runs file I/O on a blocking thread, off the threads that serve connections.
-async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+async fn run_blocking_io<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     #[allow(clippy::disallowed_methods)] // `server` is no part of simulations.
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| format!("a panic: {e}"))
@@ -58,7 +58,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
         let _end = ended.clone().drop_guard();
         tokio::time::timeout(limit, call).await
     };
-    let (fed, answer) = futures::join!(feed(head, snapshot, sender, &ended), limited);
+    let (fed, answer) = futures::join!(send_chunks(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
     // Report the transfer's outcome to the local store. If `feed` failed, it has dropped the snapshot, and that drop
     // has already reported the failure.
@@ -68,7 +68,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
 }
 
 /// Sends a Raft snapshot's header and then its data blocks, at a limited rate. Stops early if the gRPC call has ended.
-async fn feed(
+async fn send_chunks(
     head: SnapshotHead,
     mut snapshot: OutgoingSnapshot,
     to: mpsc::Sender<SnapshotChunk>,
@@ -82,7 +82,7 @@ async fn feed(
             break;
         }
         SystemClock.sleep(snapshot.pace().saturating_sub(SystemClock.now().since(start))).await;
-        let (block, back) = on_disk(move || (snapshot.next_block(), snapshot)).await?;
+        let (block, back) = run_blocking_io(move || (snapshot.next_block(), snapshot)).await?;
         snapshot = back;
         next = block.map_err(|error| error.to_string())?.map(Kind::Block);
     }
@@ -94,20 +94,20 @@ pub(super) async fn receive(
     mut chunks: Streaming<SnapshotChunk>,
     begin: impl FnOnce(SnapshotHead) -> Result<SnapshotReceiver, String>,
 ) -> Result<(), String> {
-    let Some(Kind::Head(head)) = next(&mut chunks).await? else {
+    let Some(Kind::Head(head)) = next_chunk(&mut chunks).await? else {
         return Err("the stream does not begin with a head".into());
     };
     let mut receiving = begin(head)?;
-    while let Some(kind) = next(&mut chunks).await? {
+    while let Some(kind) = next_chunk(&mut chunks).await? {
         let Kind::Block(block) = kind else { return Err("a second head".into()) };
-        let (result, back) = on_disk(move || (receiving.block(&block), receiving)).await?;
+        let (result, back) = run_blocking_io(move || (receiving.block(&block), receiving)).await?;
         result?;
         receiving = back;
     }
-    on_disk(|| receiving.finish()).await?
+    run_blocking_io(|| receiving.finish()).await?
 }
 
-async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<Kind>, String> {
+async fn next_chunk(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<Kind>, String> {
     let chunk = tokio::time::timeout(SILENCE, chunks.message()).await;
     let chunk =
         chunk.map_err(|_| format!("nothing for {SILENCE:?}"))?.map_err(|status| platform::channels::reason(&status))?;

@@ -58,7 +58,7 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
 /// The sending end of the Raft stream to one node: the queue of message batches, and the tasks of the connection.
-struct Queue {
+struct SendQueue {
     frames: mpsc::Sender<RaftFrame>,
     connection: Arc<InlineTasks>,
 }
@@ -67,30 +67,32 @@ struct Queue {
 pub struct RaftStreams {
     channels: Arc<Channels>,
     tasks: Tasks,
-    queues: Mutex<HashMap<String, Arc<Queue>>>,
-    dropped: AtomicU64,
+    queues: Mutex<HashMap<String, Arc<SendQueue>>>,
+    dropped_messages: AtomicU64,
 }
 
 impl RaftStreams {
     /// Creates an empty set of Raft streams. Streams that are opened later run in `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
-        Self { channels, tasks, queues: Mutex::default(), dropped: AtomicU64::new(0) }
+        Self { channels, tasks, queues: Mutex::default(), dropped_messages: AtomicU64::new(0) }
     }
     /// The number of messages dropped since the start because their queue was full.
     pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
+        self.dropped_messages.load(Ordering::Relaxed)
     }
 
-    fn queue(&self, address: &str) -> Arc<Queue> {
+    fn queue(&self, address: &str) -> Arc<SendQueue> {
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(address) {
             return queue.clone();
         }
         let (frames, waiting) = mpsc::channel(QUEUE_FRAMES);
         let connection = Arc::new(InlineTasks::new(self.tasks.runtime().clone()));
-        let queue = Arc::new(Queue { frames, connection: connection.clone() });
-        let (channels, stream) =
-            (self.channels.clone(), PeerStream { address: address.into(), waiting: Arc::new(Mutex::new(waiting)) });
+        let queue = Arc::new(SendQueue { frames, connection: connection.clone() });
+        let (channels, stream) = (
+            self.channels.clone(),
+            PeerStream { address: address.into(), frame_receiver: Arc::new(Mutex::new(waiting)) },
+        );
         self.tasks.run("raft stream", async move {
             let channel = channels.open_on(&stream.address, connection.executor()).ok();
             tokio::select! {
@@ -105,10 +107,10 @@ impl RaftStreams {
 
 impl FrameSender for RaftStreams {
     fn send(&self, address: &str, frame: RaftFrame) {
-        let (queue, is_small) = (self.queue(address), size(&frame.messages) <= INLINE_BYTES);
+        let (queue, is_small) = (self.queue(address), encoded_size(&frame.messages) <= INLINE_BYTES);
         let push = || {
             if let Err(mpsc::error::TrySendError::Full(lost)) = queue.frames.try_send(frame) {
-                self.dropped.fetch_add(lost.messages.len() as u64, Ordering::Relaxed);
+                self.dropped_messages.fetch_add(lost.messages.len() as u64, Ordering::Relaxed);
             }
         };
         if is_small { queue.connection.inline(push) } else { push() }
@@ -122,7 +124,7 @@ impl FrameSender for RaftStreams {
 
 struct PeerStream {
     address: Arc<str>,
-    waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
+    frame_receiver: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
 }
 
 impl PeerStream {
@@ -131,7 +133,7 @@ impl PeerStream {
         // `logged` avoids repeated warnings. It is `None` while the peer is reachable. During an outage it says whether
         // a TLS failure has been logged.
         let (address, mut logged) = (&*self.address, None);
-        while !self.waiting.lock().is_closed() {
+        while !self.frame_receiver.lock().is_closed() {
             let mut stream = std::pin::pin!(self.connect_and_send(channel.clone()));
             let end = match tokio::time::timeout(ESTABLISHED_AFTER, &mut stream).await {
                 Ok(end) => end,
@@ -157,7 +159,7 @@ impl PeerStream {
         let Some(channel) = channel else {
             return Status::invalid_argument("the address is not HOST:PORT");
         };
-        let frames = Frames { introduced: false, waiting: self.waiting.clone() };
+        let frames = OutgoingFrames { first_frame_sent: false, frame_receiver: self.frame_receiver.clone() };
         let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
         client.stream(frames).await.map_or_else(|status| status, |closed| Status::aborted(closed.into_inner().reason))
     }
@@ -165,44 +167,44 @@ impl PeerStream {
 
 /// The outgoing message batches of one Raft stream. If the stream breaks, the queued batches are sent on its
 /// replacement.
-struct Frames {
-    introduced: bool,
-    waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
+struct OutgoingFrames {
+    first_frame_sent: bool,
+    frame_receiver: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
 }
 
-impl Stream for Frames {
+impl Stream for OutgoingFrames {
     type Item = RaftFrame;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftFrame>> {
         let mut frame = {
-            let mut waiting = self.waiting.lock();
+            let mut waiting = self.frame_receiver.lock();
             let mut frame = match waiting.poll_recv(cx) {
                 Poll::Ready(Some(frame)) => frame,
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => return Poll::Pending,
             };
-            take_more(&mut frame, &mut waiting);
+            append_queued(&mut frame, &mut waiting);
             frame
         };
-        if self.introduced {
+        if self.first_frame_sent {
             frame.from_uuid.clear(); // Only a stream's first frame carries the UUID.
         }
-        self.introduced = true;
+        self.first_frame_sent = true;
         Poll::Ready(Some(frame))
     }
 }
 
-fn size(messages: &[RaftMessage]) -> usize {
+fn encoded_size(messages: &[RaftMessage]) -> usize {
     messages.iter().map(|m| m.message.len()).sum()
 }
 
 /// Appends the queued batches of Raft messages to `frame`. They can be merged because all have the same sender and
 /// receiver.
-fn take_more(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
-    let mut bytes = size(&frame.messages);
+fn append_queued(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
+    let mut bytes = encoded_size(&frame.messages);
     while bytes < FRAME_BYTES {
         let Ok(more) = waiting.try_recv() else { break };
-        bytes += size(&more.messages);
+        bytes += encoded_size(&more.messages);
         frame.messages.extend(more.messages);
     }
 }

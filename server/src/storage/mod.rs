@@ -109,7 +109,7 @@ impl Storage {
         let (damage, failure) = (self.damage.clone(), self.failure.clone());
         Arc::new(move |reason| {
             if !damage.is_set() {
-                exit_for_disk(&reason);
+                exit_on_disk_failure(&reason);
             }
             failure.send_replace(Some(reason));
         })
@@ -123,11 +123,11 @@ impl Storage {
                 let may_drain = severity == Severity::Replaceable && failure.is_none();
                 match (severity, failure) {
                     (Severity::BadChecksum, None) => {}
-                    (Severity::BadChecksum, _) if has_compactions() => {
+                    (Severity::BadChecksum, _) if are_compactions_enabled() => {
                         return (Restart::WithoutCompactions(reason), false);
                     }
                     // The failure has another cause, such as a full disk, which is no reason to give up the data.
-                    (Severity::BadChecksum, Some(failure)) if !blocks_apply => exit_for_disk(&failure),
+                    (Severity::BadChecksum, Some(failure)) if !blocks_apply => exit_on_disk_failure(&failure),
                     _ => return (Restart::WithEmptyStore(reason), may_drain),
                 }
             }
@@ -136,7 +136,7 @@ impl Storage {
     }
 
     /// Brings the copy of the store's identity up to date. `last` is what the previous call has written.
-    fn copy_identity(&self, node: &Node, last: &mut Option<StoreIdentity>) -> anyhow::Result<()> {
+    fn update_identity_copy(&self, node: &Node, last: &mut Option<StoreIdentity>) -> anyhow::Result<()> {
         // A damaged store may fail to read its identity, and then needs the last copy.
         if let Ok(Some(identity)) = node.identity()
             && last.as_ref() != Some(&identity)
@@ -149,7 +149,7 @@ impl Storage {
 }
 
 /// Returns whether this process runs compactions: it does not follow one that has failed at a bad checksum.
-fn has_compactions() -> bool {
+fn are_compactions_enabled() -> bool {
     std::env::var_os(KNOWN_DAMAGE).is_none()
 }
 
@@ -179,7 +179,7 @@ pub async fn keep_up(server: Weak<Server>) {
         identity = platform::clock::on_thread(move || {
             let Server { storage, node, .. } = &*server;
             let outcome = storage.ledger.sync().context("the sync ledger cannot be synced").and_then(|()| {
-                storage.copy_identity(node, &mut identity)?;
+                storage.update_identity_copy(node, &mut identity)?;
                 if may_delete { storage.data_dir.delete_quarantined_stores() } else { Ok(()) }
             });
             if let Err(error) = outcome {
@@ -213,7 +213,7 @@ impl Restart {
     pub fn after(error: &anyhow::Error) -> Option<Restart> {
         let error = error.downcast_ref::<StartError>().filter(|error| error.is_damage())?;
         // RocksDB begins to compact as soon as it is open. Lost writes are found again by the second start.
-        if has_compactions() {
+        if are_compactions_enabled() {
             return Some(Restart::WithoutCompactions(error.to_string()));
         }
         tracing::error!(severity = ?Severity::LostWrites, reason = %error, "A FILE OF THE STORE IS DAMAGED");
@@ -237,19 +237,19 @@ impl Restart {
                 if !quarantine::read_identity(data_dir).is_some_and(|identity| replacement::can_be_replaced(&identity))
                 {
                     let advice = "No other nodes can rebuild it, so its files stay: see docs/operate/damaged-files.md";
-                    exit_for_disk(&format!("{reason}. {advice}"));
+                    exit_on_disk_failure(&format!("{reason}. {advice}"));
                 }
                 if let Err(error) = quarantine::mark_damaged(data_dir, &reason) {
-                    exit_for_disk(&format!("{reason}; {error:#}"));
+                    exit_on_disk_failure(&format!("{reason}; {error:#}"));
                 }
                 tracing::warn!(reason, "the process restarts with an empty store");
             }
         }
-        exit_for_disk(&format!("the process cannot restart: {}", command.exec()))
+        exit_on_disk_failure(&format!("the process cannot restart: {}", command.exec()))
     }
 }
 
-fn exit_for_disk(reason: &str) -> ! {
+fn exit_on_disk_failure(reason: &str) -> ! {
     tracing::error!(reason, "the store can't go on, the process ends");
     eprintln!("flaredb: the store can't go on: {reason}");
     std::process::exit(DISK_FAILED);

@@ -73,7 +73,7 @@ impl ScrubThread {
         let mut pause = FIRST_PAUSE;
         while self.wait(pause) && !self.damage.is_set() {
             pause = PAUSE;
-            match self.pass() {
+            match self.scrub_files() {
                 Ok(Some(defect)) => self.damage.report(Severity::BadChecksum, &defect),
                 Ok(None) => drop(self.counts.passes.fetch_add(1, Ordering::Relaxed)),
                 Err(error) => tracing::warn!(%error, "the scrubber's pass ends early"),
@@ -87,7 +87,7 @@ impl ScrubThread {
     }
 
     /// Verifies each file that exists now, and returns the first defect.
-    fn pass(&self) -> anyhow::Result<Option<String>> {
+    fn scrub_files(&self) -> anyhow::Result<Option<String>> {
         let mut pace = |bytes: u64| {
             self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
             self.wait(Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64));

@@ -34,11 +34,11 @@ pub struct DebugOptions {
     #[command(flatten)]
     remote: EndpointOptions,
     #[command(subcommand)]
-    verb: Verb,
+    verb: DebugCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum DebugCommand {
     /// Collects the state, metrics and recent log of all nodes into one archive, without secrets or rows.
     Bundle {
         /// The archive to write. It must not exist.
@@ -56,7 +56,7 @@ struct Bundle {
 
 /// Runs `debug bundle`. Nodes that do not answer are listed in the archive. Fails if nothing could be collected.
 pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
-    let (remote, Verb::Bundle { out }) = (&options.remote, &options.verb);
+    let (remote, DebugCommand::Bundle { out }) = (&options.remote, &options.verb);
     ensure!(!out.exists(), "{} exists already", out.display());
     let channels = remote.channels()?;
     let connect = |address: &str| {
@@ -103,7 +103,7 @@ impl Bundle {
             ("status", ctl::cluster::status_table(&status).render_one(Output::Json)),
             ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
             ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region)))),
-            ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator)))),
+            ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator_json)))),
         ];
         self.files.extend(files.map(|(name, text)| (format!("cluster/{name}.json"), text)));
         let stores = status.stores.into_iter().filter_map(|status| status.store);
@@ -148,7 +148,7 @@ pub fn region(status: &RegionStatus) -> Value {
 }
 
 /// Converts a PD operator (a region change) to JSON, without its descriptions, which may contain split keys.
-fn operator(status: &OperatorStatus) -> Value {
+fn operator_json(status: &OperatorStatus) -> Value {
     json!({
         "id": status.id,
         "region": status.region_id,

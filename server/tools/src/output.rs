@@ -32,9 +32,9 @@ impl Table {
     /// Renders the table in the given format. The text ends with a newline.
     pub fn render(&self, output: Output) -> String {
         match output {
-            Output::Table => self.as_columns(),
+            Output::Table => self.render_aligned(),
             Output::Json => {
-                let objects: Vec<_> = self.rows.iter().map(|row| self.object(row)).collect();
+                let objects: Vec<_> = self.rows.iter().map(|row| self.row_to_json(row)).collect();
                 format!("{:#}\n", Value::Array(objects))
             }
         }
@@ -43,22 +43,22 @@ impl Table {
     pub fn render_one(&self, output: Output) -> String {
         let row = self.rows.first().expect("a table about one thing has one row");
         match output {
-            Output::Json => format!("{:#}\n", self.object(row)),
+            Output::Json => format!("{:#}\n", self.row_to_json(row)),
             Output::Table => {
                 let width = self.columns.iter().map(|c| c.len()).max().unwrap_or(0);
-                let line = |(c, v): (&&str, &Value)| format!("{c:width$}  {}\n", text(v));
+                let line = |(c, v): (&&str, &Value)| format!("{c:width$}  {}\n", cell_text(v));
                 self.columns.iter().zip(row).map(line).collect()
             }
         }
     }
 
-    fn object(&self, row: &[Value]) -> Value {
+    fn row_to_json(&self, row: &[Value]) -> Value {
         Value::Object(self.columns.iter().map(|c| c.to_string()).zip(row.iter().cloned()).collect::<Map<_, _>>())
     }
-    fn as_columns(&self) -> String {
+    fn render_aligned(&self) -> String {
         let head = self.columns.iter().map(|c| c.to_uppercase()).collect::<Vec<_>>();
         let lines: Vec<Vec<String>> =
-            std::iter::once(head).chain(self.rows.iter().map(|row| row.iter().map(text).collect())).collect();
+            std::iter::once(head).chain(self.rows.iter().map(|row| row.iter().map(cell_text).collect())).collect();
         let width = |i: usize| lines.iter().map(|l| l[i].chars().count()).max().unwrap_or(0);
         let widths: Vec<_> = (0..self.columns.len()).map(width).collect();
         lines.iter().fold(String::new(), |mut out, line| {
@@ -79,11 +79,11 @@ pub(crate) fn human_bytes(bytes: u64) -> String {
     }
 }
 
-fn text(value: &Value) -> String {
+fn cell_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => "-".into(),
-        Value::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(","),
+        Value::Array(values) => values.iter().map(cell_text).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }

@@ -41,13 +41,13 @@ pub struct EndpointOptions {
 /// The error of a call that got no gRPC response, because the connection failed or the port speaks another protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NoAnswer(String);
+struct NoResponseError(String);
 
 /// Converts a gRPC status into a one-line error for the user.
 pub fn describe_status(status: Status) -> anyhow::Error {
     match std::error::Error::source(&status) {
-        _ if was_never_sent(&status) => NoAnswer(format!("no node answers there ({})", reason(&status))).into(),
-        Some(_) => NoAnswer(reason(&status)).into(),
+        _ if was_never_sent(&status) => NoResponseError(format!("no node answers there ({})", reason(&status))).into(),
+        Some(_) => NoResponseError(reason(&status)).into(),
         None => anyhow::anyhow!("{}", status.message()),
     }
 }
@@ -66,7 +66,7 @@ impl EndpointOptions {
 
     /// Probes the endpoint and returns a hint if `error` was caused by a wrong port or by TLS on one side only.
     pub async fn mistake(&self, error: &anyhow::Error) -> Option<&'static str> {
-        error.downcast_ref::<NoAnswer>()?;
+        error.downcast_ref::<NoResponseError>()?;
         let probe = async {
             let mut stream = TcpStream::connect(&self.endpoint).await?;
             stream.write_all(&PROBE).await?;
@@ -87,7 +87,7 @@ impl EndpointOptions {
         let mistake = self.mistake(&error).await;
         let error = match mistake {
             Some(hint) => anyhow::Error::msg(hint),
-            None if self.endpoint == DEFAULT_LISTEN && error.is::<NoAnswer>() => {
+            None if self.endpoint == DEFAULT_LISTEN && error.is::<NoResponseError>() => {
                 anyhow::anyhow!("{error:#}. {ENDPOINT_HINT}")
             }
             None => error,

@@ -171,7 +171,7 @@ impl CatalogSnapshot {
         for old in tables {
             let table_changes =
                 CatalogChanges { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..CatalogChanges::default() };
-            match table_changes.check(self) {
+            match table_changes.check_conflicts(self) {
                 Ok(()) => {
                     changes.expected.insert(old.id, old.version);
                     changes.put.extend(table_changes.put);
@@ -224,7 +224,7 @@ impl CatalogSnapshot {
         let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) });
         let namesakes = self.namesakes(&new).chain([old.id]).collect();
         let changes = CatalogChanges { put_objects: vec![new], namesakes, ..CatalogChanges::default() };
-        changes.check(self)?;
+        changes.check_conflicts(self)?;
         changes.applied_to(self).check_bound(old.id, &bound)?;
         Ok(changes)
     }

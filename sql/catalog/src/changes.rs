@@ -59,7 +59,7 @@ pub struct CatalogChanges {
     pub base_tables: BTreeMap<u32, Table>,
 }
 
-fn conflict(description: &str) -> SqlError {
+fn concurrent_change_error(description: &str) -> SqlError {
     SqlError::serialization(format!("Another session changed {description} at the same time."))
 }
 
@@ -179,7 +179,7 @@ impl CatalogChanges {
 
     /// Checks that these changes can be applied to the `newest` catalog. Fails with 40001 if another transaction has
     /// changed an object that they depend on, and with 42P07 if a relation name has been taken.
-    pub(super) fn check(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
+    pub(super) fn check_conflicts(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
         let merged = self.applied_to(newest);
         let tables = self.put.iter().flat_map(|table| table.relation_names().map(|name| (&table.schema, name)));
@@ -193,10 +193,10 @@ impl CatalogChanges {
         for object in &self.put_objects {
             let is_hidden = is_view(object) && is_twice(&(&object.schema, &object.name));
             if is_hidden || merged.namesakes(object).any(|id| !self.namesakes.contains(&id)) {
-                return Err(conflict(&format!("an object named \"{}\"", object.name)));
+                return Err(concurrent_change_error(&format!("an object named \"{}\"", object.name)));
             }
             if needs_its_parts(object) && !object.tables.iter().chain(&object.objects).all(|id| merged.has(*id)) {
-                return Err(conflict(&format!("what \"{}\" is made of", object.name)));
+                return Err(concurrent_change_error(&format!("what \"{}\" is made of", object.name)));
             }
         }
         self.check_row_types(newest, &merged)?;
@@ -207,11 +207,11 @@ impl CatalogChanges {
         };
         let others = merged.tables().take(if self.dropped_objects.is_empty() { 0 } else { usize::MAX });
         if let Some(table) = self.put.iter().chain(others).find(has_lost_type) {
-            return Err(conflict(&format!("what \"{}\" is made of", table.name)));
+            return Err(concurrent_change_error(&format!("what \"{}\" is made of", table.name)));
         }
         match self.dropped_ids().flat_map(|id| merged.users_of(id)).find(|user| needs_its_parts(user)) {
-            Some(view) if is_view(view) => Err(conflict(&format!("the view \"{}\"", view.name))),
-            Some(_) => Err(conflict("a publication or an event trigger")),
+            Some(view) if is_view(view) => Err(concurrent_change_error(&format!("the view \"{}\"", view.name))),
+            Some(_) => Err(concurrent_change_error("a publication or an event trigger")),
             None => Ok(()),
         }
     }
@@ -234,7 +234,7 @@ impl CatalogChanges {
                 && self.put.iter().all(|candidate| candidate.id != user.id)
         };
         let user = if reshaped.is_empty() { None } else { merged.tables().find(is_stale) };
-        user.map_or(Ok(()), |user| Err(conflict(&format!("the table \"{}\"", user.name))))
+        user.map_or(Ok(()), |user| Err(concurrent_change_error(&format!("the table \"{}\"", user.name))))
     }
 
     fn check_versions(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
@@ -242,19 +242,19 @@ impl CatalogChanges {
             |id: u32| newest.by_id(id).map(|table| table.version).or(newest.object(id).map(|object| object.version));
         if let Some((id, _)) = self.expected.iter().find(|(id, expected)| version(**id) != Some(**expected)) {
             let is_table = self.put.iter().chain(&self.dropped).any(|table| table.id == *id);
-            return Err(conflict(if is_table { "the table" } else { "the object" }));
+            return Err(concurrent_change_error(if is_table { "the table" } else { "the object" }));
         }
         let is_stale =
             |new: &Sequence| newest.sequence(new.id).map_or(new.published, |stored| stored.version >= new.version);
         if self.put_sequences.iter().any(is_stale) {
-            return Err(conflict("the sequence"));
+            return Err(concurrent_change_error("the sequence"));
         }
         if self.roles.as_ref().is_some_and(|roles| roles.version != newest.roles().version + 1) {
-            return Err(conflict("roles"));
+            return Err(concurrent_change_error("roles"));
         }
         // Fail if an ACL has changed since it was read: otherwise this GRANT could undo a concurrent REVOKE.
         if self.protections.iter().any(|(key, change)| newest.protections().get(key) != change.before.as_ref()) {
-            return Err(conflict("the privileges of the object"));
+            return Err(concurrent_change_error("the privileges of the object"));
         }
         Ok(())
     }

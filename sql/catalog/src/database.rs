@@ -43,7 +43,7 @@ pub struct Database {
 }
 
 /// Returns the built-in databases, which every cluster has.
-fn fixed() -> [Database; 3] {
+fn builtin_databases() -> [Database; 3] {
     let new = |id, name: &str, is_template, connects| Database {
         id,
         name: name.to_owned(),
@@ -57,7 +57,7 @@ fn fixed() -> [Database; 3] {
 impl Database {
     /// Returns true for a built-in database, which can be neither dropped nor renamed.
     pub fn is_fixed(&self) -> bool {
-        fixed().iter().any(|candidate| candidate.id == self.id)
+        builtin_databases().iter().any(|candidate| candidate.id == self.id)
     }
 }
 
@@ -83,21 +83,21 @@ pub fn unprefixed(schema: &str) -> &str {
     schema.split_once(SEPARATOR).map_or(schema, |(_, schema)| schema)
 }
 
-fn table(table: &Table, schema: &str) -> Table {
+fn table_with_schema(table: &Table, schema: &str) -> Table {
     match table.schema == schema {
         true => Arc::clone(table),
         false => Arc::new(TableDescriptor { schema: schema.to_owned(), ..(**table).clone() }),
     }
 }
 
-fn sequence(sequence: &Sequence, schema: &str) -> Sequence {
+fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
     match sequence.schema == schema {
         true => Arc::clone(sequence),
         false => Arc::new(SequenceDescriptor { schema: schema.to_owned(), ..(**sequence).clone() }),
     }
 }
 
-fn object(object: &Object, schema: &str) -> Object {
+fn object_with_schema(object: &Object, schema: &str) -> Object {
     match object.schema == schema {
         true => Arc::clone(object),
         false => Arc::new(ObjectDescriptor { schema: schema.to_owned(), ..(**object).clone() }),
@@ -121,7 +121,7 @@ impl CatalogSnapshot {
             connects: true,
             advisory_namespace: if has(object, OWN_ADVISORY_LOCKS) { object.id } else { FIRST },
         });
-        fixed().into_iter().chain(created)
+        builtin_databases().into_iter().chain(created)
     }
 
     /// Extracts the catalog of one database from this cluster-wide catalog.
@@ -131,25 +131,29 @@ impl CatalogSnapshot {
             .chain(self.sequences().cloned().map(Record::Sequence));
         let mut empty = CatalogSnapshot::default();
         empty.search(SearchPathAndRole { database, ..SearchPathAndRole::default() });
-        self.update_of_database(empty, &Vec::from_iter(records))
+        self.update_database_catalog(empty, &Vec::from_iter(records))
     }
 
     /// Brings one database's `catalog` up to the version of this cluster-wide catalog, by applying the `records`
     /// written in between.
-    pub(super) fn update_of_database(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
+    pub(super) fn update_database_catalog(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
         let database = catalog.searched().database;
         let seen = |record: &Record| match record {
             Record::Object(descriptor) if descriptor.kind == ObjectKind::Database => Some(record.clone()),
-            Record::Object(descriptor) => Some(Record::Object(object(descriptor, own(database, &descriptor.schema)?))),
-            Record::Table(descriptor) => Some(Record::Table(table(descriptor, own(database, &descriptor.schema)?))),
+            Record::Object(descriptor) => {
+                Some(Record::Object(object_with_schema(descriptor, own(database, &descriptor.schema)?)))
+            }
+            Record::Table(descriptor) => {
+                Some(Record::Table(table_with_schema(descriptor, own(database, &descriptor.schema)?)))
+            }
             Record::Sequence(descriptor) => {
-                Some(Record::Sequence(sequence(descriptor, own(database, &descriptor.schema)?)))
+                Some(Record::Sequence(sequence_with_schema(descriptor, own(database, &descriptor.schema)?)))
             }
             Record::Dropped(_) => Some(record.clone()),
             Record::Roles(_) | Record::Protection(..) => None,
         };
         records.iter().filter_map(seen).for_each(|record| catalog.apply(record));
-        catalog.share_with(self);
+        catalog.copy_cluster_state(self);
         catalog
     }
 }
@@ -163,14 +167,14 @@ impl CatalogChanges {
         let stored_schema = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
         for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
-            *descriptor = table(descriptor, &stored_schema(&descriptor.schema));
+            *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
         }
         changes
             .put_sequences
             .iter_mut()
-            .for_each(|descriptor| *descriptor = sequence(descriptor, &stored_schema(&descriptor.schema)));
+            .for_each(|descriptor| *descriptor = sequence_with_schema(descriptor, &stored_schema(&descriptor.schema)));
         let objects = changes.put_objects.iter_mut().filter(|object| object.kind != ObjectKind::Database);
-        objects.for_each(|descriptor| *descriptor = object(descriptor, &stored_schema(&descriptor.schema)));
+        objects.for_each(|descriptor| *descriptor = object_with_schema(descriptor, &stored_schema(&descriptor.schema)));
 
         Cow::Owned(changes)
     }

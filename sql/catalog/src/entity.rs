@@ -247,11 +247,11 @@ impl CatalogSnapshot {
             Some(Entity::Sequence(sequence)) => {
                 format!("sequence {}", self.shown_relation(&sequence.schema, &sequence.name))
             }
-            Some(Entity::Object(object)) => self.described_object(object, address),
+            Some(Entity::Object(object)) => self.describe_object(object, address),
         }
     }
 
-    fn described_object(&self, object: &Object, address: Address) -> String {
+    fn describe_object(&self, object: &Object, address: Address) -> String {
         let view = || format!("view {}", self.shown_relation(&object.schema, &object.name));
         match (object.kind, object.rule_of) {
             (ObjectKind::Query, Some(table)) => {

@@ -15,15 +15,15 @@ pub fn versioned(record: &impl Message) -> Bytes {
     out.freeze()
 }
 
-pub(super) fn corrupt(reason: impl Into<String>) -> SqlError {
+pub(super) fn corruption_error(reason: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", reason.into()))
 }
 
 /// Decodes a stored catalog record. Fails with XX001 if it is corrupt or has another format version.
 pub fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
-    let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
+    let (version, body) = bytes.split_first().ok_or_else(|| corruption_error("it is empty"))?;
     if *version != VERSION {
-        return Err(corrupt(format!("its format is {version}, this build knows {VERSION}")));
+        return Err(corruption_error(format!("its format is {version}, this build knows {VERSION}")));
     }
-    R::decode(body).map_err(|e| corrupt(e.to_string()))
+    R::decode(body).map_err(|e| corruption_error(e.to_string()))
 }

@@ -39,7 +39,7 @@ pub struct SchemaFence {
     state: Mutex<State>,
     doomed: AtomicBool,
     /// The transaction's start timestamp; 0 before it has one.
-    transaction: AtomicU64,
+    start_ts: AtomicU64,
     ended: Notify,
 }
 
@@ -47,13 +47,13 @@ pub struct SchemaFence {
 struct State {
     /// The tables that the transaction uses, with their lock modes, in order of first use. A table is listed again only
     /// for a mode that its earlier modes do not imply.
-    uses: Vec<(u32, Mode)>,
+    table_locks: Vec<(u32, Mode)>,
     /// The table lock that the transaction is waiting for.
-    wanted: Option<(u32, Mode)>,
+    awaited_lock: Option<(u32, Mode)>,
     committing: bool,
     /// The upper bound for the commit timestamp, if the node's catalog lease expired during the commit: the end of that
     /// lease.
-    bound: Option<Timestamp>,
+    max_commit_ts: Option<Timestamp>,
 }
 
 /// Whether a transaction may use the tables that it passed to `SchemaFence::enter`.
@@ -69,8 +69,8 @@ pub enum FenceOutcome {
 }
 
 impl State {
-    fn held(&self, table: u32) -> Modes {
-        Modes::of(self.uses.iter().filter(|(id, _)| *id == table).map(|(_, mode)| *mode))
+    fn held_modes(&self, table: u32) -> Modes {
+        Modes::of(self.table_locks.iter().filter(|(id, _)| *id == table).map(|(_, mode)| *mode))
     }
 }
 
@@ -79,7 +79,7 @@ impl SchemaFence {
     /// all its sessions share.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
-        SchemaFence { session, barriers, state, doomed, transaction, ended: Notify::new() }
+        SchemaFence { session, barriers, state, doomed, start_ts: transaction, ended: Notify::new() }
     }
     /// Records that a statement of the transaction uses `tables` in the given lock modes, and returns whether it may
     /// run.
@@ -94,51 +94,52 @@ impl SchemaFence {
         current: impl FnOnce() -> u64,
     ) -> FenceOutcome {
         let mut state = self.state.lock();
-        let before = state.uses.len();
+        let before = state.table_locks.len();
         for (table, mode) in tables {
-            if !state.held(*table).cover(*mode) {
-                state.uses.push((*table, *mode));
+            if !state.held_modes(*table).cover(*mode) {
+                state.table_locks.push((*table, *mode));
             }
         }
         if !past && !self.barriers.are_none() {
-            let new = state.uses.split_off(before);
-            let stopped =
-                new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
+            let new = state.table_locks.split_off(before);
+            let stopped = new
+                .iter()
+                .find(|(table, mode)| self.barriers.stop(*table, *mode, state.held_modes(*table), self.session));
             if let Some((table, mode)) = stopped {
                 // The statement's new table locks were just withdrawn. Wake the tasks that wait for this node's tables
                 // to become unused, so that they check again.
                 self.barriers.use_less();
                 return FenceOutcome::Blocked(*table, *mode);
             }
-            state.uses.extend(new);
+            state.table_locks.extend(new);
         }
         if current() == planned { FenceOutcome::Yes } else { FenceOutcome::Stale }
     }
     /// Records that the transaction was granted a strong table lock (SHARE UPDATE EXCLUSIVE or above).
     pub fn hold(&self, table: u32, mode: Mode) {
-        self.state.lock().uses.push((table, mode));
+        self.state.lock().table_locks.push((table, mode));
     }
     /// Returns the lock modes that the transaction holds on a table.
     pub fn held(&self, table: u32) -> Modes {
-        self.state.lock().held(table)
+        self.state.lock().held_modes(table)
     }
     /// Records the table lock that the transaction is waiting for, or `None` when the wait ends.
     pub fn wants(&self, request: Option<(u32, Mode)>) {
-        self.state.lock().wanted = request;
+        self.state.lock().awaited_lock = request;
     }
     /// Records the transaction's start timestamp, which identifies it.
     pub fn begins(&self, transaction: u64) {
-        self.transaction.store(transaction, Ordering::Relaxed);
+        self.start_ts.store(transaction, Ordering::Relaxed);
     }
     /// Returns the number of table locks that the transaction has recorded so far. A savepoint stores this number, and
     /// ROLLBACK TO passes it to [`SchemaFence::end_since`].
     pub fn place(&self) -> usize {
-        self.state.lock().uses.len()
+        self.state.lock().table_locks.len()
     }
     /// Rolls back to a savepoint: releases the table locks that were registered since `SchemaFence::place` returned
     /// `place`.
     pub fn end_since(&self, place: usize) {
-        self.state.lock().uses.truncate(place);
+        self.state.lock().table_locks.truncate(place);
         self.barriers.use_less();
     }
     /// Fails with 40001 if the transaction is doomed (must abort), because a table that it uses has or may have
@@ -162,10 +163,10 @@ impl SchemaFence {
     /// Clears the record of the tables in use, at the end of a transaction.
     pub fn end(&self) {
         let mut state = self.state.lock();
-        state.uses.clear();
-        state.wanted = None;
-        state.bound = None;
-        self.transaction.store(0, Ordering::Relaxed);
+        state.table_locks.clear();
+        state.awaited_lock = None;
+        state.max_commit_ts = None;
+        self.start_ts.store(0, Ordering::Relaxed);
         self.doomed.store(false, Ordering::Release);
         if std::mem::take(&mut state.committing) {
             self.ended.notify_waiters();
@@ -180,7 +181,7 @@ impl SchemaFence {
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
-            let held_modes = state.held(*id);
+            let held_modes = state.held_modes(*id);
             !held_modes.is_empty() && !held_modes.iter().any(Mode::is_strong) && change.breaks(held_modes)
         };
         if !changed.iter().any(is_broken) {
@@ -197,36 +198,36 @@ impl SchemaFence {
     pub fn lapse(&self, end: Timestamp) {
         let mut state = self.state.lock();
         if state.committing {
-            state.bound.get_or_insert(end);
-        } else if !state.uses.is_empty() {
+            state.max_commit_ts.get_or_insert(end);
+        } else if !state.table_locks.is_empty() {
             self.doomed.store(true, Ordering::Release);
         }
     }
     /// Returns the upper bound for the commit timestamp. Normally that is `end`, the end of the current catalog lease.
     /// If an earlier lease expired during the commit, it is the end of that lease.
     pub fn bound(&self, end: Timestamp) -> Timestamp {
-        self.state.lock().bound.unwrap_or(end)
+        self.state.lock().max_commit_ts.unwrap_or(end)
     }
     /// Returns this transaction's lock on `table` if it blocks the request of `session` for the lock `modes`.
     pub fn against(&self, table: u32, modes: Modes, session: SessionId) -> Option<TableUse> {
         if session == self.session {
             return None;
         }
-        let held_modes = self.state.lock().held(table);
+        let held_modes = self.state.lock().held_modes(table);
         modes.exclude_any(held_modes).then(|| self.table_use(table, held_modes, false))
     }
     /// Returns the table locks that the transaction holds or is waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
         let state = self.state.lock();
-        let mut tables: Vec<u32> = state.uses.iter().map(|(table, _)| *table).collect();
+        let mut tables: Vec<u32> = state.table_locks.iter().map(|(table, _)| *table).collect();
         tables.sort_unstable();
         tables.dedup();
-        let held_uses = tables.into_iter().map(|table| self.table_use(table, state.held(table), false));
-        let awaited_use = state.wanted.map(|(table, mode)| self.table_use(table, Modes::of([mode]), true));
+        let held_uses = tables.into_iter().map(|table| self.table_use(table, state.held_modes(table), false));
+        let awaited_use = state.awaited_lock.map(|(table, mode)| self.table_use(table, Modes::of([mode]), true));
         held_uses.chain(awaited_use).collect()
     }
     fn table_use(&self, table: u32, modes: Modes, waits: bool) -> TableUse {
-        let transaction = self.transaction.load(Ordering::Relaxed);
+        let transaction = self.start_ts.load(Ordering::Relaxed);
         TableUse { table, modes: modes.bits().into(), pid: self.session.pid, transaction, waits }
     }
     /// Completes when no commit is in flight.

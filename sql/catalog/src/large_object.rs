@@ -113,7 +113,7 @@ pub fn is_metadata_key(key: &[u8]) -> bool {
 }
 
 /// Returns the number in a key that has `skipped` further numbers after it.
-fn number_in(key: &[u8], skipped: usize) -> SqlResult<u32> {
+fn number_from_key_end(key: &[u8], skipped: usize) -> SqlResult<u32> {
     let bytes = key.rchunks_exact(4).nth(skipped).unwrap_or_default();
     store::number(bytes, "the key of a large object").map(u32::from_be_bytes)
 }
@@ -166,7 +166,7 @@ impl LargeObjects {
     pub async fn list(&self, is_wanted: impl Fn(&Metadata) -> bool + Send + Sync) -> SqlResult<Vec<(u32, Metadata)>> {
         let mut found = Vec::new();
         self.scan(ScanOptions { range: self.range(METADATA), ..Default::default() }, |key, value| {
-            let object = (number_in(&key, 0)?, record_of::<Metadata>(&value)?);
+            let object = (number_from_key_end(&key, 0)?, record_of::<Metadata>(&value)?);
             found.extend(is_wanted(&object.1).then_some(object));
             Ok(())
         })
@@ -177,7 +177,7 @@ impl LargeObjects {
     /// Calls `see` with the oid, the number and the bytes of each page of each object.
     pub async fn each_page(&self, mut see: impl FnMut(u32, u32, Bytes) -> SqlResult<()> + Send) -> SqlResult<()> {
         let options = ScanOptions { range: self.range(PAGES), ..Default::default() };
-        self.scan(options, |key, value| see(number_in(&key, 1)?, number_in(&key, 0)?, value)).await
+        self.scan(options, |key, value| see(number_from_key_end(&key, 1)?, number_from_key_end(&key, 0)?, value)).await
     }
 
     /// Returns the comment on an object.
@@ -190,7 +190,7 @@ impl LargeObjects {
     pub async fn comments(&self) -> SqlResult<Vec<(u32, String)>> {
         let mut found = Vec::new();
         self.scan(ScanOptions { range: self.range(COMMENTS), ..Default::default() }, |key, text| {
-            found.push((number_in(&key, 0)?, String::from_utf8_lossy(&text).into_owned()));
+            found.push((number_from_key_end(&key, 0)?, String::from_utf8_lossy(&text).into_owned()));
             Ok(())
         })
         .await?;
@@ -219,7 +219,7 @@ impl LargeObjects {
         let range =
             KeyRange::new(self.page_key(oid, offset / PAGE_BYTES), self.page_key(oid, end.div_ceil(PAGE_BYTES)));
         self.scan(ScanOptions { range, ..Default::default() }, |key, page| {
-            let start = u64::from(number_in(&key, 0)?) * PAGE_BYTES;
+            let start = u64::from(number_from_key_end(&key, 0)?) * PAGE_BYTES;
             let source = page.get(offset.saturating_sub(start) as usize..).unwrap_or_default();
             let target = data.get_mut(start.saturating_sub(offset) as usize..).unwrap_or_default();
             let count = source.len().min(target.len());
@@ -231,7 +231,7 @@ impl LargeObjects {
     }
 
     /// Returns the stored bytes of a page; none if the page lies behind the object's end.
-    async fn page(&self, oid: u32, metadata: &Metadata, page: u64) -> SqlResult<Vec<u8>> {
+    async fn read_page(&self, oid: u32, metadata: &Metadata, page: u64) -> SqlResult<Vec<u8>> {
         if page * PAGE_BYTES >= metadata.length {
             return Ok(Vec::new());
         }
@@ -244,7 +244,7 @@ impl LargeObjects {
             let (number, within) = (offset / PAGE_BYTES, (offset % PAGE_BYTES) as usize);
             let (piece, rest) = data.split_at(data.len().min(PAGE_BYTES as usize - within));
             let is_whole = piece.len() as u64 == PAGE_BYTES;
-            let mut page = if is_whole { Vec::new() } else { self.page(oid, &metadata, number).await? };
+            let mut page = if is_whole { Vec::new() } else { self.read_page(oid, &metadata, number).await? };
             page.resize(page.len().max(within + piece.len()), 0);
             page[within..][..piece.len()].copy_from_slice(piece);
             self.txn.put_covered(self.page_key(oid, number), page.into())?;
@@ -269,7 +269,7 @@ impl LargeObjects {
     /// Cuts an object to `length` bytes, or extends it with zeros, and stores the metadata.
     pub async fn truncate(&self, oid: u32, metadata: Metadata, length: u64) -> SqlResult<()> {
         let last = length / PAGE_BYTES;
-        let mut page = self.page(oid, &metadata, last).await?;
+        let mut page = self.read_page(oid, &metadata, last).await?;
         page.resize((length % PAGE_BYTES) as usize, 0);
         self.delete_pages(oid, last + 1).await?;
         self.txn.put_covered(self.page_key(oid, last), page.into())?;

@@ -50,7 +50,7 @@ const LEASE_WAIT: Duration = Duration::from_secs(10);
 struct Lease {
     end: Timestamp,
     local_end: Instant,
-    renewed: Instant,
+    renewed_at: Instant,
 }
 
 /// A record of this node's catalog leases that expired before they were renewed.
@@ -58,7 +58,7 @@ struct Lease {
 struct ExpiredLeases {
     count: u64,
     /// The timestamp at which this node's most recently expired catalog lease ended.
-    end: Timestamp,
+    last_end: Timestamp,
 }
 
 /// A timestamp from the placement driver (PD), paired with the local time just before it was requested. The pair
@@ -66,7 +66,7 @@ struct ExpiredLeases {
 #[derive(Clone, Copy)]
 struct PdTime {
     requested_at: kv::Instant,
-    now: Timestamp,
+    timestamp: Timestamp,
 }
 
 /// The maximum age of a PD timestamp ([`PdTime`]) that a lease renewal may reuse to save a request to PD.
@@ -75,9 +75,9 @@ const RECENT: Duration = Duration::from_millis(50);
 /// One version of the catalog, both for the whole cluster and split by database.
 #[derive(Default)]
 struct Catalogs {
-    all: Arc<CatalogSnapshot>,
+    cluster: Arc<CatalogSnapshot>,
     /// The catalog of each database, by database id.
-    apart: BTreeMap<u32, Arc<CatalogSnapshot>>,
+    by_database: BTreeMap<u32, Arc<CatalogSnapshot>>,
 }
 
 impl Catalogs {
@@ -85,16 +85,16 @@ impl Catalogs {
     /// brought up to date by applying `update`.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
         let catalog_of = |database: u32| {
-            let database_catalog = match self.apart.get(&database).filter(|_| !update.is_whole) {
-                Some(previous) => all.update_of_database(CatalogSnapshot::clone(previous), &update.records),
+            let database_catalog = match self.by_database.get(&database).filter(|_| !update.is_whole) {
+                Some(previous) => all.update_database_catalog(CatalogSnapshot::clone(previous), &update.records),
                 None => all.of_database(database),
             };
             user_types::learn_committed(&database_catalog);
             (database, Arc::new(database_catalog))
         };
         let apart = BTreeMap::from_iter(all.databases().map(|database| catalog_of(database.id)));
-        self.apart.keys().filter(|id| !apart.contains_key(id)).for_each(|id| user_types::mark_dropped(*id));
-        Catalogs { apart, all: Arc::new(all) }
+        self.by_database.keys().filter(|id| !apart.contains_key(id)).for_each(|id| user_types::mark_dropped(*id));
+        Catalogs { by_database: apart, cluster: Arc::new(all) }
     }
 }
 
@@ -103,14 +103,14 @@ pub struct LeasedCatalog {
     client: Client,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
-    gateway: u64,
+    gateway_id: u64,
     current: ArcSwap<Catalogs>,
     lease: ArcSwap<Lease>,
     fences: Mutex<Vec<std::sync::Weak<SchemaFence>>>,
     barriers: Arc<Barriers>,
     version: watch::Sender<u64>,
-    lapsed: Mutex<ExpiredLeases>,
-    plant: PlantedSlot,
+    expired_leases: Mutex<ExpiredLeases>,
+    injected_bug: PlantedSlot,
 }
 
 impl LeasedCatalog {
@@ -123,23 +123,27 @@ impl LeasedCatalog {
         plant: PlantedSlot,
     ) -> SqlResult<Self> {
         let catalog = LeasedCatalog {
-            lease: ArcSwap::from_pointee(Lease { end: Timestamp::ZERO, local_end: clock.now(), renewed: clock.now() }),
+            lease: ArcSwap::from_pointee(Lease {
+                end: Timestamp::ZERO,
+                local_end: clock.now(),
+                renewed_at: clock.now(),
+            }),
             client,
             pd,
             clock,
-            gateway,
+            gateway_id: gateway,
             current: ArcSwap::default(),
 
             fences: Mutex::default(),
             barriers: Arc::default(),
             version: watch::Sender::new(0),
-            lapsed: Mutex::default(),
-            plant,
+            expired_leases: Mutex::default(),
+            injected_bug: plant,
         };
         // Take the first lease before loading the catalog. That registers this node with the placement driver (PD), so
         // that it misses no catalog change. Version 0 tells PD that the node has no catalog yet.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
-        catalog.read_locks().await?;
+        catalog.load_locks_and_catalog().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
         Ok(catalog)
     }
@@ -148,16 +152,16 @@ impl LeasedCatalog {
     pub fn of(&self, database: u32) -> Arc<CatalogSnapshot> {
         let current = self.current.load();
         // The database may just have been dropped, while one of its sessions still exists.
-        current.apart.get(&database).cloned().unwrap_or_else(|| Arc::new(current.all.of_database(database)))
+        current.by_database.get(&database).cloned().unwrap_or_else(|| Arc::new(current.cluster.of_database(database)))
     }
 
     /// Returns this node's newest copy of the cluster-wide catalog, which covers all databases.
     pub fn current(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(&self.current.load().all)
+        Arc::clone(&self.current.load().cluster)
     }
     /// Returns the newest catalog version, without cloning the `Arc`.
     pub fn current_version(&self) -> u64 {
-        self.current.load().all.version
+        self.current.load().cluster.version
     }
     /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of this node's
     /// catalog lease. The bound moves forward whenever the lease is renewed in time.
@@ -172,7 +176,7 @@ impl LeasedCatalog {
     }
     /// Creates and registers a new session's `SchemaFence`, which tracks the tables that its transactions use.
     pub fn fence(&self, pid: u32) -> Arc<SchemaFence> {
-        let session = SessionId { gateway: self.gateway, pid };
+        let session = SessionId { gateway: self.gateway_id, pid };
         let fence = Arc::new(SchemaFence::new(session, Arc::clone(&self.barriers)));
         let mut fences = self.fences.lock();
         fences.retain(|fence| fence.strong_count() > 0);
@@ -192,7 +196,7 @@ impl LeasedCatalog {
     /// conflicting locks that are still held.
     pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
-        if self.plant.has(Planted::AcknowledgeInUse) {
+        if self.injected_bug.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
         // Check only the sessions that exist now. Any later session is blocked by the table lock recorded above.
@@ -210,7 +214,7 @@ impl LeasedCatalog {
     }
     /// Loads the current table locks, and then the catalog. In this order the node cannot miss a concurrent schema
     /// change: it sees either the change's table lock or, if the change has committed, the new catalog.
-    async fn read_locks(&self) -> SqlResult<()> {
+    async fn load_locks_and_catalog(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
         self.refresh().await.map(drop)
     }
@@ -220,13 +224,13 @@ impl LeasedCatalog {
     }
     /// The time since the last renewal.
     pub fn age(&self) -> Duration {
-        self.clock.now().since(self.lease.load().renewed)
+        self.clock.now().since(self.lease.load().renewed_at)
     }
 
     /// Returns how many of this node's catalog leases have expired before their renewal. With each expiry, the node's
     /// sessions lose their session-level locks.
     pub fn lapses(&self) -> u64 {
-        self.lapsed.lock().count
+        self.expired_leases.lock().count
     }
     /// Calls `lost` each time this node's catalog lease expires before its renewal. Never returns.
     pub async fn watch(&self, lost: impl Fn()) {
@@ -235,7 +239,7 @@ impl LeasedCatalog {
             let lease = **self.lease.load();
             let left = lease.local_end.since(self.clock.now());
             if left.is_zero() {
-                self.note_lapse(lease);
+                self.record_expired_lease(lease);
             }
             if self.lapses() != seen {
                 seen = self.lapses();
@@ -244,14 +248,14 @@ impl LeasedCatalog {
             self.clock.sleep(left.max(RETRY_PAUSE)).await;
         }
     }
-    fn note_lapse(&self, lease: Lease) {
-        let mut lapsed = self.lapsed.lock();
-        if lapsed.end != lease.end {
-            *lapsed = ExpiredLeases { count: lapsed.count + 1, end: lease.end };
+    fn record_expired_lease(&self, lease: Lease) {
+        let mut lapsed = self.expired_leases.lock();
+        if lapsed.last_end != lease.end {
+            *lapsed = ExpiredLeases { count: lapsed.count + 1, last_end: lease.end };
             if lease.end != Timestamp::ZERO {
-                tracing::warn!(gateway = self.gateway, "the catalog lease ran out: open transactions are ended");
+                tracing::warn!(gateway = self.gateway_id, "the catalog lease ran out: open transactions are ended");
             }
-            if !(self.plant.has(Planted::SkipCatalogAbort) || self.plant.has(Planted::CommitPastLease)) {
+            if !(self.injected_bug.has(Planted::SkipCatalogAbort) || self.injected_bug.has(Planted::CommitPastLease)) {
                 self.all_fences().iter().for_each(|fence| fence.lapse(lease.end));
             }
         }
@@ -286,7 +290,7 @@ impl LeasedCatalog {
             match self.renew_and_load(time.take()).await {
                 Ok(recent) => time = recent,
                 Err(error) => {
-                    tracing::debug!(gateway = self.gateway, %error, "the catalog lease was not renewed");
+                    tracing::debug!(gateway = self.gateway_id, %error, "the catalog lease was not renewed");
                     self.clock.sleep(RETRY_PAUSE).await;
                 }
             }
@@ -300,8 +304,8 @@ impl LeasedCatalog {
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
         match lease.change {
             Some(change) => {
-                let time = PdTime { requested_at, now: Timestamp(change.at) };
-                self.advance(&Update::of_entry(&change.entry)?, time.now).await;
+                let time = PdTime { requested_at, timestamp: Timestamp(change.at) };
+                self.install_update(&Update::from_entry(&change.entry)?, time.timestamp).await;
                 Ok(Some(time))
             }
             None if lease.published_version > acknowledged => self.refresh().await.map(Some),
@@ -309,24 +313,24 @@ impl LeasedCatalog {
         }
     }
 
-    async fn time(&self) -> SqlResult<PdTime> {
-        Ok(PdTime { requested_at: self.clock.now(), now: self.pd.timestamp().await? })
+    async fn fetch_pd_time(&self) -> SqlResult<PdTime> {
+        Ok(PdTime { requested_at: self.clock.now(), timestamp: self.pd.timestamp().await? })
     }
 
     /// Tells the placement driver (PD) that this node uses catalog version `acknowledged`, and takes a new lease. If
     /// `time` is recent, it is used instead of requesting a new timestamp.
     async fn renew(&self, acknowledged: u64, wait: Duration, time: Option<PdTime>) -> SqlResult<CatalogLeaseResponse> {
-        let PdTime { requested_at: asked, now } =
+        let PdTime { requested_at: asked, timestamp: now } =
             match time.filter(|time| self.clock.now().since(time.requested_at) < RECENT) {
                 Some(time) => time,
-                None => self.time().await?,
+                None => self.fetch_pd_time().await?,
             };
-        let granted = self.pd.catalog_lease(self.gateway, acknowledged, wait).await?;
+        let granted = self.pd.catalog_lease(self.gateway_id, acknowledged, wait).await?;
         let (old, end) = (**self.lease.load(), Timestamp(granted.expires_at));
         if self.clock.now() >= old.local_end {
-            self.note_lapse(old);
+            self.record_expired_lease(old);
             if old.end != Timestamp::ZERO {
-                self.read_locks().await?;
+                self.load_locks_and_catalog().await?;
             }
         }
         // Cap the lease's length, because PD's clock may have jumped forward between issuing the timestamps `now` and
@@ -335,7 +339,7 @@ impl LeasedCatalog {
         self.lease.store(Arc::new(Lease {
             end,
             local_end: asked + (length - length / DRIFT_DIVISOR),
-            renewed: self.clock.now(),
+            renewed_at: self.clock.now(),
         }));
         Ok(granted)
     }
@@ -344,22 +348,22 @@ impl LeasedCatalog {
     /// commit.
     async fn refresh(&self) -> SqlResult<PdTime> {
         let (requested_at, txn) = (self.clock.now(), self.client.begin().await?);
-        self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
-        Ok(PdTime { requested_at, now: txn.start_ts() })
+        self.install_update(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
+        Ok(PdTime { requested_at, timestamp: txn.start_ts() })
     }
 
     /// Installs a catalog update that was committed before `at`. When this function returns, no transaction on this
     /// node that used an outdated table definition can still commit.
-    async fn advance(&self, update: &Update, at: Timestamp) {
+    async fn install_update(&self, update: &Update, at: Timestamp) {
         let old = self.current.load_full();
-        if update.version <= old.all.version {
+        if update.version <= old.cluster.version {
             return;
         }
-        let mut all = update.applied_to(&old.all);
-        let changed = all.succeed(&old.all, update.touched(&old.all), at);
+        let mut all = update.apply_to(&old.cluster);
+        let changed = all.record_changes_since(&old.cluster, update.affected_tables(&old.cluster), at);
         self.current.store(Arc::new(old.next(all, update)));
         let fences = self.all_fences();
-        let changed = if self.plant.has(Planted::SkipCatalogAbort) { Vec::new() } else { changed };
+        let changed = if self.injected_bug.has(Planted::SkipCatalogAbort) { Vec::new() } else { changed };
         let committing: Vec<_> = fences.into_iter().filter(|fence| fence.doom(&changed)).collect();
         for fence in committing {
             fence.committed().await;

@@ -59,7 +59,7 @@ impl CatalogSnapshot {
             }
         }
         explicit_class.schema.iter().try_for_each(|schema| self.securable_schema(schema).map(drop))?;
-        Err(undefined(method, explicit_class))
+        Err(undefined_class_error(method, explicit_class))
     }
 
     /// Returns the class of a key of an existing index, whatever the search path. Fails as [`Self::class_of_key`] does.
@@ -77,7 +77,7 @@ impl CatalogSnapshot {
             Some(explicit_class) => classes
                 .into_iter()
                 .find(|candidate| candidate.name == explicit_class.name)
-                .ok_or_else(|| undefined(method, explicit_class))?,
+                .ok_or_else(|| undefined_class_error(method, explicit_class))?,
             None => default.ok_or_else(|| index_classes::no_default(method, type_oid))?,
         };
         class.check_input(type_oid)?;
@@ -138,7 +138,7 @@ impl CatalogSnapshot {
     }
 }
 
-fn undefined(method: &str, class: &RelationName) -> SqlError {
+fn undefined_class_error(method: &str, class: &RelationName) -> SqlError {
     let name = class.schema.iter().chain([&class.name]).map(String::as_str).collect::<Vec<_>>().join(".");
     let message = format!("operator class \"{name}\" does not exist for access method \"{method}\"");
     SqlError::new(SqlState::UNDEFINED_OBJECT, message)

@@ -157,14 +157,14 @@ impl CatalogSnapshot {
             |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
         if !is_full
             && lists().any(|(listed_table, listed)| {
-                names(listed_table, &listed.filter_columns).iter().any(|name| !key.contains(name))
+                column_names(listed_table, &listed.filter_columns).iter().any(|name| !key.contains(name))
             })
         {
             return mismatch("Column used in the publication WHERE expression is not part of the replica identity.");
         }
         let mut column_lists = lists()
             .filter(|(_, listed)| !listed.columns.is_empty())
-            .map(|(listed_table, listed)| names(listed_table, &listed.columns));
+            .map(|(listed_table, listed)| column_names(listed_table, &listed.columns));
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
         }
@@ -178,6 +178,6 @@ impl CatalogSnapshot {
 }
 
 /// Returns the names of the table's columns with these ids. A partition has the same names, but maybe other ids.
-fn names<'a>(table: &'a TableDescriptor, ids: &[u32]) -> Vec<&'a str> {
+fn column_names<'a>(table: &'a TableDescriptor, ids: &[u32]) -> Vec<&'a str> {
     table.visible().filter(|(_, column)| ids.contains(&column.id)).map(|(_, column)| column.name.as_str()).collect()
 }

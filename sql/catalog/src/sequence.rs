@@ -97,9 +97,9 @@ pub struct Block {
 impl Block {
     /// Iterates over the block's sequence values, in order.
     pub fn values(self) -> impl Iterator<Item = i64> {
-        (0..self.count).map(move |at| self.at(at))
+        (0..self.count).map(move |at| self.value_at(at))
     }
-    fn at(self, at: u64) -> i64 {
+    fn value_at(self, at: u64) -> i64 {
         // The value lies within the sequence's limits, so the cast cannot overflow.
         (i128::from(self.first) + i128::from(self.increment) * i128::from(at)) as i64
     }
@@ -121,7 +121,7 @@ impl SequenceDescriptor {
         let fits = room / i128::from(increment.unsigned_abs()) + 1;
         let count = u64::try_from(fits).unwrap_or(u64::MAX).min(count).max(1);
         let block = Block { first, increment, count };
-        Ok((block, Value { last: block.at(count - 1), called: true }))
+        Ok((block, Value { last: block.value_at(count - 1), called: true }))
     }
 
     fn value_after(&self, last: i64) -> SqlResult<i64> {

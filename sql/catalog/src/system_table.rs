@@ -31,7 +31,7 @@ enum IndexKey {
 }
 
 impl IndexKey {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         match value {
             Value::Text(text) => Some(IndexKey::Text(text.clone())),
             Value::Oid(oid) => Some(IndexKey::Number((*oid).into())),
@@ -80,7 +80,7 @@ impl SystemTable {
             let place = self.place(name);
             debug_assert!(place.is_some(), "there is no column {name}");
             let Some(at) = place else { continue };
-            row[at] = value(datum, self.columns[at].1).unwrap_or_else(|error| {
+            row[at] = datum_to_value(datum, self.columns[at].1).unwrap_or_else(|error| {
                 tracing::error!(column = name, %error, "a value of a system table has another type");
                 Value::Null
             });
@@ -122,7 +122,7 @@ impl SystemTable {
         let index = self.indexes.get_or_init(|| vec![OnceLock::new(); self.columns.len()])[place].get_or_init(|| {
             let mut index = ColumnIndex::new();
             for (at, row) in self.rows.iter().enumerate().filter(|(_, row)| !row[place].is_null()) {
-                index.entry(IndexKey::of(&row[place])?).or_default().push(at);
+                index.entry(IndexKey::from_value(&row[place])?).or_default().push(at);
             }
             Some(index)
         });
@@ -130,7 +130,7 @@ impl SystemTable {
             if let Value::Array(array) = value { array.values.iter().flatten().collect() } else { vec![value] };
         let mut found: Vec<usize> = Vec::new();
         for value in values.into_iter().filter(|value| !value.is_null()) {
-            found.extend(index.as_ref()?.get(&IndexKey::of(value)?).into_iter().flatten());
+            found.extend(index.as_ref()?.get(&IndexKey::from_value(value)?).into_iter().flatten());
         }
         found.sort_unstable();
         found.dedup();
@@ -140,7 +140,7 @@ impl SystemTable {
 
 /// Converts a datum to a `Value` of the type `oid`. If the datum has a different type, it is converted through its text
 /// form.
-fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
+fn datum_to_value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     let column_type = PgType::from_oid(oid).map(PgType::plain);
     match datum {
         Datum::Null => Ok(Value::Null),

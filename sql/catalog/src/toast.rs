@@ -109,7 +109,7 @@ fn may_have_long_rows(table: &TableDescriptor) -> bool {
             _ => 8,
         };
         let fixed = usize::try_from(column.column_type.pg_type.row().len).ok();
-        let greatest = fixed.or_else(|| greatest_size(column.column_type));
+        let greatest = fixed.or_else(|| max_value_size(column.column_type));
         bytes = bytes.next_multiple_of(alignment) + greatest.unwrap_or(0);
         is_bounded &= greatest.is_some();
         is_movable |= fixed.is_none() && storage(table, column) != 'p';
@@ -119,7 +119,7 @@ fn may_have_long_rows(table: &TableDescriptor) -> bool {
 }
 
 /// Returns the greatest size in bytes of a value of variable length, if the type's modifier limits it.
-fn greatest_size(column_type: ColumnType) -> Option<usize> {
+fn max_value_size(column_type: ColumnType) -> Option<usize> {
     let modifier = usize::try_from(column_type.type_mod).ok()?;
     let declared = modifier.saturating_sub(LENGTH_BYTES);
     match column_type.pg_type {

@@ -67,7 +67,7 @@ impl Engine {
 
     /// Builds DataFusion's task context for one execution: settings, memory pool, files and transaction. It registers
     /// no functions, because a physical plan never looks them up by name.
-    fn task(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
+    fn task_context(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
         let (mut options, memory_bytes) = (state::options(), input.space.limit());
         options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(memory_bytes / 16);
         // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
@@ -85,14 +85,14 @@ impl Engine {
 impl ColumnarEngine for Engine {
     fn accept(&self, block: ColumnarBlock) -> Option<Arc<dyn ColumnarPlan>> {
         let check = || optimizer::check_subqueries(&binder::bind(&block, &[], &Arc::default())?.plan);
-        unless_declined(catch_unwind(AssertUnwindSafe(check)))?;
-        Some(Arc::new(BlockPlan { engine: self.clone(), block, last: Mutex::default() }))
+        catch_planning_failure(catch_unwind(AssertUnwindSafe(check)))?;
+        Some(Arc::new(BlockPlan { engine: self.clone(), block, cached_plan: Mutex::default() }))
     }
 }
 
 /// Turns an error or panic of DataFusion's planner into `None`, so that the row executor runs the query. (DataFusion 56
 /// panics on an outer join below NOT EXISTS.) Ignoring the panic is safe, because an unfinished plan shares no state.
-fn unless_declined<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> {
+fn catch_planning_failure<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> {
     let outcome = outcome.unwrap_or_else(|_| Err(SqlError::internal("DataFusion's planner has panicked")));
     outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block")).ok()
 }
@@ -108,35 +108,42 @@ struct BlockPlan {
     block: ColumnarBlock,
     /// A cache of the latest logical plan, with the serialised arguments that it was made for. A run with the same
     /// arguments reuses it. Plans that depend on session settings are not cached.
-    last: Mutex<Option<(Vec<u8>, TypedPlan)>>,
+    cached_plan: Mutex<Option<(Vec<u8>, TypedPlan)>>,
 }
 
 impl BlockPlan {
-    fn logical(&self, input: &ColumnarInput) -> SqlResult<TypedPlan> {
+    fn logical_plan(&self, input: &ColumnarInput) -> SqlResult<TypedPlan> {
         let mut arguments = Vec::new();
         input.arguments.iter().for_each(|value| pg::eval::serialize(value, &mut arguments));
-        if let Some((_, plan)) = self.last.lock().as_ref().filter(|(candidate, _)| *candidate == arguments) {
+        if let Some((_, plan)) = self.cached_plan.lock().as_ref().filter(|(candidate, _)| *candidate == arguments) {
             return Ok(plan.clone());
         }
         let bound = binder::bind(&self.block, &input.arguments, &input.session_snapshot)?;
         let plan = (Arc::new(OptimizedPlan::new(bound.plan).map_err(from_datafusion)?), bound.column_types);
         if !bound.reads_settings {
-            *self.last.lock() = Some((arguments, plan.clone()));
+            *self.cached_plan.lock() = Some((arguments, plan.clone()));
         }
         Ok(plan)
     }
 
     async fn new_run(&self, input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
-        let (logical, column_types) = self.logical(&input)?;
+        let (logical, column_types) = self.logical_plan(&input)?;
         let physical = logical.physical().await.map_err(from_datafusion)?;
         let background = self.engine.background.as_ref().filter(|_| input.yields && logical.scans_much());
         let threads = background.unwrap_or(&self.engine.foreground).clone();
-        Ok(Box::new(PlanRun::new(logical, physical, column_types, self.engine.task(&input)?, threads, &input.space)))
+        Ok(Box::new(PlanRun::new(
+            logical,
+            physical,
+            column_types,
+            self.engine.task_context(&input)?,
+            threads,
+            &input.space,
+        )))
     }
 }
 
 impl ColumnarPlan for BlockPlan {
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>> {
-        AssertUnwindSafe(self.new_run(input)).catch_unwind().map(unless_declined).boxed()
+        AssertUnwindSafe(self.new_run(input)).catch_unwind().map(catch_planning_failure).boxed()
     }
 }

@@ -51,7 +51,7 @@ pub fn scans_much(node: &LogicalPlan) -> bool {
 pub struct Estimate {
     /// The estimated number of rows.
     pub rows: f64,
-    origins: HashMap<Column, SourceColumnStatistics>,
+    source_statistics: HashMap<Column, SourceColumnStatistics>,
 }
 
 /// The statistics of the table column that a plan column comes from, before any filter.
@@ -74,8 +74,8 @@ pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: 
     };
     let (drawn, mut guessed, mut rarest) = (passed.num_rows() as f64, 1.0, 1.0_f64);
     for condition in conditions {
-        let guess = share_of_equality(table, statistics, condition);
-        match filter(&passed, condition) {
+        let guess = equality_selectivity(table, statistics, condition);
+        match filter_sample(&passed, condition) {
             Some(rest) => (passed, rarest) = (rest, rarest.min(guess.unwrap_or(1.0))),
             None => guessed *= guess.unwrap_or(UNKNOWN_SHARE),
         }
@@ -103,14 +103,14 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
 
 /// Returns the sampled rows that satisfy `condition`; `None` if it refers to an outer query or raises an error. Errors
 /// are dropped, because the query itself might never read the sampled row.
-fn filter(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
+fn filter_sample(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
     let test = state::physical_expr(unnormalize_col(condition.clone()), &schema).ok()?;
     let holds = test.evaluate(rows).ok()?.into_array(rows.num_rows()).ok()?;
     filter_record_batch(rows, holds.as_boolean_opt()?).ok()
 }
 
-fn share_of_equality(table: &TableDescriptor, statistics: &TableStatistics, condition: &Expr) -> Option<f64> {
+fn equality_selectivity(table: &TableDescriptor, statistics: &TableStatistics, condition: &Expr) -> Option<f64> {
     let column =
         only_column(condition).filter(|_| matches!(condition, Expr::BinaryExpr(test) if test.op == Operator::Eq))?;
     let id = table.columns.iter().find(|candidate| candidate.name == column.name)?.id;
@@ -130,13 +130,18 @@ impl Estimate {
                 LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &split_conjunction(&filter.predicate))?,
                 input => Estimate::of(input)?.with_rows(|rows| rows * UNKNOWN_SHARE),
             },
-            LogicalPlan::Projection(projection) => Estimate::of(&projection.input)?.renamed(plan, &projection.expr),
-            LogicalPlan::SubqueryAlias(alias) => Estimate::of(&alias.input)?
-                .renamed(plan, &Vec::from_iter(alias.input.schema().columns().into_iter().map(Expr::Column))),
+            LogicalPlan::Projection(projection) => {
+                Estimate::of(&projection.input)?.project_statistics(plan, &projection.expr)
+            }
+            LogicalPlan::SubqueryAlias(alias) => Estimate::of(&alias.input)?.project_statistics(
+                plan,
+                &Vec::from_iter(alias.input.schema().columns().into_iter().map(Expr::Column)),
+            ),
             LogicalPlan::Aggregate(aggregate) => {
                 let input = Estimate::of(&aggregate.input)?;
-                let groups: f64 = aggregate.group_expr.iter().map(|key| input.origin(key).distinct).product();
-                input.renamed(plan, &aggregate.group_expr).with_rows(|rows| rows.min(groups))
+                let groups: f64 =
+                    aggregate.group_expr.iter().map(|key| input.column_statistics(key).distinct).product();
+                input.project_statistics(plan, &aggregate.group_expr).with_rows(|rows| rows.min(groups))
             }
             LogicalPlan::Limit(limit) => {
                 let fetch = plan.fetch().ok().flatten().unwrap_or(usize::MAX);
@@ -174,7 +179,7 @@ impl Estimate {
         };
         let all = Estimate {
             rows: table_rows,
-            origins: scan.projected_schema.columns().into_iter().filter_map(origin).collect(),
+            source_statistics: scan.projected_schema.columns().into_iter().filter_map(origin).collect(),
         };
         Some(if conditions.is_empty() {
             all
@@ -203,8 +208,9 @@ impl Estimate {
     /// Returns the estimated row count of an inner join with `right` on the equalities `on`.
     pub fn join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
         let (mut product, mut most, mut smallest_table) = (1.0, 1.0_f64, f64::INFINITY);
-        for (left_key, right_key) in
-            on.iter().map(|(left_key, right_key)| (self.origin(left_key), right.origin(right_key)))
+        for (left_key, right_key) in on
+            .iter()
+            .map(|(left_key, right_key)| (self.column_statistics(left_key), right.column_statistics(right_key)))
         {
             let distinct = left_key.distinct.max(right_key.distinct);
             (product, most) = (product * distinct, most.max(distinct));
@@ -218,14 +224,14 @@ impl Estimate {
     /// Estimates an inner join with `right` on the equalities `on`: its row count and its column statistics.
     pub fn joined(mut self, right: Estimate, on: &[(Expr, Expr)]) -> Estimate {
         self.rows = self.join_rows(&right, on);
-        self.origins.extend(right.origins);
+        self.source_statistics.extend(right.source_statistics);
         self
     }
 
     /// Returns the statistics of the column that `expr` reads. An expression without statistics counts as unique.
-    fn origin(&self, expr: &Expr) -> SourceColumnStatistics {
+    fn column_statistics(&self, expr: &Expr) -> SourceColumnStatistics {
         only_column(expr)
-            .and_then(|column| self.origins.get(column))
+            .and_then(|column| self.source_statistics.get(column))
             .copied()
             .unwrap_or(SourceColumnStatistics { distinct: self.rows, table_rows: self.rows })
     }
@@ -235,9 +241,14 @@ impl Estimate {
     }
 
     /// Carries the column statistics over to `plan`, whose first columns are computed by `exprs`.
-    fn renamed(self, plan: &LogicalPlan, exprs: &[Expr]) -> Estimate {
-        let origins =
-            plan.schema().columns().into_iter().zip(exprs).map(|(column, expr)| (column, self.origin(expr))).collect();
-        Estimate { rows: self.rows, origins }
+    fn project_statistics(self, plan: &LogicalPlan, exprs: &[Expr]) -> Estimate {
+        let origins = plan
+            .schema()
+            .columns()
+            .into_iter()
+            .zip(exprs)
+            .map(|(column, expr)| (column, self.column_statistics(expr)))
+            .collect();
+        Estimate { rows: self.rows, source_statistics: origins }
     }
 }

@@ -16,10 +16,10 @@ pub fn external(error: SqlError) -> DataFusionError {
 pub fn from_datafusion(error: impl Into<DataFusionError>) -> SqlError {
     let error = error.into();
     let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |cause| (*cause).source());
-    causes.find_map(translate).unwrap_or_else(|| SqlError::internal(error.strip_backtrace()))
+    causes.find_map(to_sql_error).unwrap_or_else(|| SqlError::internal(error.strip_backtrace()))
 }
 
-fn translate(cause: &(dyn Error + 'static)) -> Option<SqlError> {
+fn to_sql_error(cause: &(dyn Error + 'static)) -> Option<SqlError> {
     // The `source` of an I/O error skips the error that it wraps.
     if let Some(error) = cause.downcast_ref::<std::io::Error>() {
         return error.get_ref()?.downcast_ref::<SqlError>().cloned();

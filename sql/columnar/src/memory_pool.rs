@@ -12,7 +12,7 @@ use table::spill::SpillSpace;
 #[derive(Debug)]
 pub struct SharedPool {
     /// Divides the run's memory fairly among its operators.
-    shares: FairSpillPool,
+    fair_pool: FairSpillPool,
     space: SpillSpace,
 }
 
@@ -20,13 +20,13 @@ impl SharedPool {
     /// Creates the pool of one run. It takes at most three quarters of the node's working memory, so that other
     /// statements can still sort in memory.
     pub fn new(space: SpillSpace) -> Self {
-        SharedPool { shares: FairSpillPool::new(space.limit() / 4 * 3), space }
+        SharedPool { fair_pool: FairSpillPool::new(space.limit() / 4 * 3), space }
     }
 }
 
 impl fmt::Display for SharedPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.shares)
+        write!(f, "{}", self.fair_pool)
     }
 }
 
@@ -36,38 +36,38 @@ impl MemoryPool for SharedPool {
     }
 
     fn register(&self, consumer: &MemoryConsumer) {
-        self.shares.register(consumer);
+        self.fair_pool.register(consumer);
     }
 
     fn unregister(&self, consumer: &MemoryConsumer) {
-        self.shares.unregister(consumer);
+        self.fair_pool.unregister(consumer);
     }
 
     fn grow(&self, reservation: &MemoryReservation, bytes: usize) {
-        self.shares.grow(reservation, bytes);
+        self.fair_pool.grow(reservation, bytes);
         self.space.grow(bytes);
     }
 
     fn shrink(&self, reservation: &MemoryReservation, bytes: usize) {
-        self.shares.shrink(reservation, bytes);
+        self.fair_pool.shrink(reservation, bytes);
         self.space.shrink(bytes);
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
-        self.shares.try_grow(reservation, bytes)?;
+        self.fair_pool.try_grow(reservation, bytes)?;
         if self.space.try_grow(bytes) {
             return Ok(());
         }
-        self.shares.shrink(reservation, bytes);
+        self.fair_pool.shrink(reservation, bytes);
         Err(DataFusionError::ResourcesExhausted("other statements hold the memory".to_owned()))
     }
 
     fn reserved(&self) -> usize {
-        self.shares.reserved()
+        self.fair_pool.reserved()
     }
 
     fn memory_limit(&self) -> MemoryLimit {
-        self.shares.memory_limit()
+        self.fair_pool.memory_limit()
     }
 }
 

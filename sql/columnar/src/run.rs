@@ -48,7 +48,7 @@ pub struct PlanRun {
     physical: Arc<dyn ExecutionPlan>,
     column_types: Vec<ColumnType>,
     task: Arc<TaskContext>,
-    threads: Handle,
+    runtime: Handle,
     has_started: bool,
     spool: Spool,
     /// The result batches that are still to be computed. The consumer first gets the batches buffered in `spool`.
@@ -67,13 +67,13 @@ impl PlanRun {
         space: &SpillSpace,
     ) -> Self {
         let (task, spool) = (Arc::new(task), Spool::new(space));
-        PlanRun { logical, physical, column_types, task, threads, has_started: false, spool, stream: None }
+        PlanRun { logical, physical, column_types, task, runtime: threads, has_started: false, spool, stream: None }
     }
 
     /// Starts the plan. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
     /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
     fn spawn(&self) -> SendableRecordBatchStream {
-        let (mut plan, task, threads) = (Arc::clone(&self.physical), Arc::clone(&self.task), self.threads.clone());
+        let (mut plan, task, threads) = (Arc::clone(&self.physical), Arc::clone(&self.task), self.runtime.clone());
         if plan.output_partitioning().partition_count() > 1 && !self.logical.is_plain_scan() {
             plan = Arc::new(CoalescePartitionsExec::new(plan));
         }

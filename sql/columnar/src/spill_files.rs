@@ -57,17 +57,17 @@ impl execution::SpillFile for SharedFile {
     }
 
     fn open_writer(&self) -> Result<Box<dyn SpillWriter>> {
-        Ok(Box::new(Writer { file: self.clone(), buffer: Vec::new() }))
+        Ok(Box::new(ExtentWriter { file: self.clone(), buffer: Vec::new() }))
     }
 }
 
 /// Collects small writes into extents. Its I/O errors wrap a `SqlError`.
-struct Writer {
+struct ExtentWriter {
     file: SharedFile,
     buffer: Vec<u8>,
 }
 
-impl Write for Writer {
+impl Write for ExtentWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() == EXTENT_BYTES {
             self.flush()?;
@@ -87,7 +87,7 @@ impl Write for Writer {
     }
 }
 
-impl SpillWriter for Writer {
+impl SpillWriter for ExtentWriter {
     fn finish(&mut self) -> Result<()> {
         Ok(self.flush()?)
     }

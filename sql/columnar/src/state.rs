@@ -46,7 +46,7 @@ pub struct PlannerStates {
     /// The DataFusion session state for plans whose joins FlareDB has already ordered (`join_order`). In it, each join
     /// builds one hash table that all partitions share, so its larger input need not be repartitioned.
     pub ordered: SessionState,
-    series: Arc<TableFunction>,
+    generate_series: Arc<TableFunction>,
 }
 
 /// The planner states, shared by the whole process.
@@ -80,7 +80,7 @@ impl PlannerStates {
             .into_iter()
             .find(|function| function.name() == "generate_series")
             .expect("DataFusion has the function");
-        PlannerStates { state, ordered, series }
+        PlannerStates { state, ordered, generate_series: series }
     }
 }
 
@@ -109,7 +109,7 @@ pub fn config() -> Arc<ConfigOptions> {
 
 /// Returns a table provider for a call of `generate_series` in FROM with these arguments.
 pub fn series(arguments: &[Expr]) -> Result<Arc<dyn TableProvider>> {
-    STATES.series.create_table_provider_with_args(TableFunctionArgs::new(arguments, &STATES.state))
+    STATES.generate_series.create_table_provider_with_args(TableFunctionArgs::new(arguments, &STATES.state))
 }
 
 /// Compiles one expression over rows of `schema`.

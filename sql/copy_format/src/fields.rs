@@ -10,12 +10,12 @@ use super::bad_format;
 /// Fields without escapes or quotes share the line's buffer. Fails with 22P04 for an unterminated quote.
 pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<()> {
     if layout.kind != Kind::Csv {
-        fields.extend(Fields::new(line, layout.delimiter, layout.null.as_bytes()).take(most));
+        fields.extend(TextFields::new(line, layout.delimiter, layout.null.as_bytes()).take(most));
         return Ok(());
     }
     let mut at = Some(0);
     while let Some(start) = at.filter(|_| fields.len() < most) {
-        let (field, next) = quoted(line, start, layout)?;
+        let (field, next) = parse_csv_field(line, start, layout)?;
         fields.push(field);
         at = next;
     }
@@ -23,7 +23,7 @@ pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option
 }
 
 /// Returns the CSV field that begins at `start`, and the start of the next field.
-fn quoted(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Bytes>, Option<usize>)> {
+fn parse_csv_field(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Bytes>, Option<usize>)> {
     let (delimiter, quote, escape) = (layout.delimiter, layout.quote, layout.escape);
     let is_end = |byte: &u8| *byte == delimiter || *byte == quote;
     let plain = line[start..].iter().position(is_end).map_or(line.len(), |len| start + len);
@@ -53,25 +53,25 @@ fn quoted(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Byte
 }
 
 /// An iterator over the fields of a line in COPY's text format.
-struct Fields<'a> {
+struct TextFields<'a> {
     line: &'a Bytes,
     /// Start of the next field; `None` after the last.
-    at: Option<usize>,
+    position: Option<usize>,
     delimiter: u8,
     null: &'a [u8],
 }
 
-impl<'a> Fields<'a> {
+impl<'a> TextFields<'a> {
     fn new(line: &'a Bytes, delimiter: u8, null: &'a [u8]) -> Self {
-        Fields { line, at: Some(0), delimiter, null }
+        TextFields { line, position: Some(0), delimiter, null }
     }
 }
 
-impl Iterator for Fields<'_> {
+impl Iterator for TextFields<'_> {
     type Item = Option<Bytes>;
 
     fn next(&mut self) -> Option<Option<Bytes>> {
-        let start = self.at?;
+        let start = self.position?;
         let bytes = &self.line[start..];
         let (mut len, mut escapes) = (0, false);
         while let Some(skip) = bytes[len..].iter().position(|byte| *byte == self.delimiter || *byte == b'\\') {
@@ -87,21 +87,21 @@ impl Iterator for Fields<'_> {
         if !found {
             len = bytes.len();
         }
-        self.at = found.then_some(start + len + 1);
+        self.position = found.then_some(start + len + 1);
         let field = self.line.slice(start..start + len);
         if field == self.null {
             return Some(None);
         }
-        Some(Some(if escapes { unescaped(&field) } else { field }))
+        Some(Some(if escapes { unescape(&field) } else { field }))
     }
 }
 
-fn unescaped(field: &[u8]) -> Bytes {
+fn unescape(field: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(field.len());
     let mut rest = field;
     while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
         out.extend_from_slice(&rest[..at]);
-        let (byte, len) = escape(&rest[at + 1..]);
+        let (byte, len) = decode_escape(&rest[at + 1..]);
         out.extend(byte);
         rest = &rest[at + 1 + len..];
     }
@@ -110,7 +110,7 @@ fn unescaped(field: &[u8]) -> Bytes {
 }
 
 /// Decodes the escape sequence after a backslash. Returns its byte (none at the end of a line) and its length.
-fn escape(rest: &[u8]) -> (Option<u8>, usize) {
+fn decode_escape(rest: &[u8]) -> (Option<u8>, usize) {
     let digits = |from: &[u8], radix: u32, most: usize| {
         let values = from.iter().take(most).map_while(|byte| (*byte as char).to_digit(radix));
         values.fold((0u32, 0), |(value, len), digit| (value * radix + digit, len + 1))
@@ -151,7 +151,7 @@ mod tests {
 
     fn fields(line: &str) -> Vec<Option<String>> {
         let line = Bytes::copy_from_slice(line.as_bytes());
-        Fields::new(&line, b'\t', b"\\N").map(|field| field.map(|field| text(&field))).collect()
+        TextFields::new(&line, b'\t', b"\\N").map(|field| field.map(|field| text(&field))).collect()
     }
 
     #[test]

@@ -37,19 +37,19 @@ pub struct Input {
     /// The initial value of each row: constant defaults, and NULL in the copied columns.
     template: Vec<Datum>,
     /// The volatile column defaults with their positions, and the transaction's start time (µs) for evaluating them.
-    computed: (Vec<(usize, Scalar)>, i64),
+    volatile_defaults: (Vec<(usize, Scalar)>, i64),
     /// The columns filled from a sequence, each with the expression that casts the sequence's value to the column's
     /// type.
-    drawn: Vec<(usize, Scalar)>,
+    sequence_columns: Vec<(usize, Scalar)>,
     /// The target table, if its constraints are to be checked during parsing. Checking that early lets an error name
     /// its input line.
     target: Option<Target>,
-    source: Source,
+    source: RowReader,
     decoder: StreamDecoder,
     /// Number of the line or tuple read last, from 1.
-    line: u64,
+    line_number: u64,
     /// The text of the last line read, for error messages. Empty in the binary format.
-    text: Bytes,
+    line_text: Bytes,
     /// How to treat the header line. Becomes `Header::No` once the first line is read.
     header: Header,
     /// The fields of the current row. The allocation is reused.
@@ -59,7 +59,7 @@ pub struct Input {
 }
 
 #[derive(Debug)]
-enum Source {
+enum RowReader {
     Lines(Lines),
     Tuples(Tuples),
 }
@@ -70,10 +70,10 @@ struct CopyColumn {
     /// The column's position in the table.
     column: usize,
     /// The column's position in the returned rows.
-    at: usize,
+    row_position: usize,
     column_type: ColumnType,
     /// Whether FORCE_NULL applies to the column: the NULL string means NULL even if quoted.
-    null: bool,
+    force_null: bool,
     /// Whether FORCE_NOT_NULL applies to the column: the NULL string is ordinary text.
     not_null: bool,
 }
@@ -88,18 +88,18 @@ impl Input {
         let not_null = forced_columns(&layout.force_not_null, &names, Some(table), "FORCE_NOT_NULL")?;
         let column = |(at, column): (usize, &usize)| {
             let column_type = table.columns[*column].column_type;
-            CopyColumn { column: *column, at, column_type, null: null[at], not_null: not_null[at] }
+            CopyColumn { column: *column, row_position: at, column_type, force_null: null[at], not_null: not_null[at] }
         };
         let source = match layout.kind {
-            Kind::Text => Source::Lines(Lines::default()),
-            Kind::Csv => Source::Lines(Lines::csv(layout.quote, layout.escape)),
-            Kind::Binary => Source::Tuples(Tuples::default()),
+            Kind::Text => RowReader::Lines(Lines::default()),
+            Kind::Csv => RowReader::Lines(Lines::csv(layout.quote, layout.escape)),
+            Kind::Binary => RowReader::Tuples(Tuples::default()),
         };
         Ok(Input {
             columns: positions.iter().enumerate().map(column).collect(),
             template: vec![Datum::Null; positions.len()],
-            computed: (Vec::new(), 0),
-            drawn: Vec::new(),
+            volatile_defaults: (Vec::new(), 0),
+            sequence_columns: Vec::new(),
             target: None,
             table: Table::clone(table),
             settings: settings.clone(),
@@ -107,8 +107,8 @@ impl Input {
             layout,
             source,
             decoder: StreamDecoder::default(),
-            line: 0,
-            text: Bytes::new(),
+            line_number: 0,
+            line_text: Bytes::new(),
             fields: Vec::new(),
             names: None,
         })
@@ -118,10 +118,10 @@ impl Input {
     /// start time, for defaults. Fails like [`Input::of_values`], or with the error of a default.
     pub fn new(target: Target, copy: &CopyStatement, settings: &FormatSettings, now_us: i64) -> SqlResult<Self> {
         let mut input = Self::of_values(&target.table, copy, settings)?;
-        input.columns.iter_mut().for_each(|column| column.at = column.column);
+        input.columns.iter_mut().for_each(|column| column.row_position = column.column);
         let env = Env { row: &[], params: &[], now_us, settings };
         input.template = vec![Datum::Null; target.table.columns.len()];
-        input.computed.1 = now_us;
+        input.volatile_defaults.1 = now_us;
         for (at, column) in target.table.columns.iter().enumerate() {
             let is_copied = input.columns.iter().any(|copied| copied.column == at);
             if column.hidden {
@@ -131,17 +131,17 @@ impl Input {
                 let stored = assignment(value, column.column_type, &column.name)
                     .map_err(|refusal| refusal.into_error("COPY with a sequence for a column of this type"))?;
                 input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
-                input.drawn.push((at, stored));
+                input.sequence_columns.push((at, stored));
             } else if !is_copied && let Some(default) = default::of(&target.table, at)? {
                 match default.is_volatile() {
-                    true => input.computed.0.push((at, default)),
+                    true => input.volatile_defaults.0.push((at, default)),
                     false => input.template[at] = default.eval(&env)?,
                 }
             }
         }
         // CHECK and partition constraints cannot be evaluated before the sequence values are filled in.
         let has_conditions = !target.checks.is_empty() || target.table.family.partition.is_some();
-        input.target = (input.drawn.is_empty() || !has_conditions).then_some(target);
+        input.target = (input.sequence_columns.is_empty() || !has_conditions).then_some(target);
         Ok(input)
     }
 
@@ -155,7 +155,7 @@ impl Input {
     }
     /// Returns the columns whose default comes from a sequence. Parsed rows have 0 in them, which the caller replaces.
     pub fn drawn(&self) -> &[(usize, Scalar)] {
-        &self.drawn
+        &self.sequence_columns
     }
     /// Turns off constraint checks during parsing. The table writer checks each row anyway, and can add the line to its
     /// error with [`Input::in_line`].
@@ -165,19 +165,19 @@ impl Input {
     /// Adds a chunk. All rows of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
         match &mut self.source {
-            Source::Lines(lines) => lines.feed(self.decoder.feed(chunk, self.layout.encoding.unwrap_or_default())),
-            Source::Tuples(tuples) => tuples.feed(&chunk),
+            RowReader::Lines(lines) => lines.feed(self.decoder.feed(chunk, self.layout.encoding.unwrap_or_default())),
+            RowReader::Tuples(tuples) => tuples.feed(&chunk),
         }
     }
     /// Marks the end of the input.
     pub fn finish(&mut self) {
         match &mut self.source {
-            Source::Lines(lines) => {
+            RowReader::Lines(lines) => {
                 if self.decoder.finish(self.layout.encoding.unwrap_or_default()) {
                     lines.finish();
                 }
             }
-            Source::Tuples(tuples) => tuples.finish(),
+            RowReader::Tuples(tuples) => tuples.finish(),
         }
     }
 
@@ -188,7 +188,7 @@ impl Input {
     /// violation, or with the error of a type's input function. Each error names the input line.
     pub fn next_row(&mut self) -> SqlResult<Option<Vec<Datum>>> {
         let mut fields = std::mem::take(&mut self.fields);
-        let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.row(&fields)).transpose());
+        let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.parse_row(&fields)).transpose());
         fields.clear();
         self.fields = fields;
         row
@@ -196,18 +196,20 @@ impl Input {
 
     /// Adds the line number of the last row to the context of `error`.
     pub fn placed(&self, error: SqlError) -> SqlError {
-        error.with_place(self.place())
+        error.with_place(self.error_context())
     }
 
-    fn place(&self) -> String {
-        format!("COPY {}, line {}", self.table.name, self.line)
+    fn error_context(&self) -> String {
+        format!("COPY {}, line {}", self.table.name, self.line_number)
     }
 
     /// Adds the line number and the text of the last row to the context of `error`.
     pub fn in_line(&self, error: SqlError) -> SqlError {
         match self.source {
-            Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), quoted_in_error(&self.text))),
-            Source::Tuples(_) => self.placed(error),
+            RowReader::Lines(_) => {
+                error.with_place(format!("{}: \"{}\"", self.error_context(), truncate_for_error(&self.line_text)))
+            }
+            RowReader::Tuples(_) => self.placed(error),
         }
     }
 
@@ -215,31 +217,31 @@ impl Input {
         let width = self.columns.len();
         loop {
             let lines = match &mut self.source {
-                Source::Lines(lines) => lines,
-                Source::Tuples(tuples) => {
+                RowReader::Lines(lines) => lines,
+                RowReader::Tuples(tuples) => {
                     let found = tuples.next_tuple(width, fields);
-                    self.line += u64::from(found != Ok(false));
+                    self.line_number += u64::from(found != Ok(false));
                     return found.map_err(|error| self.placed(error));
                 }
             };
             let (line, inner) = (lines.next_line(), lines.inner());
-            self.line += u64::from(line != Ok(None));
-            self.text = match line {
+            self.line_number += u64::from(line != Ok(None));
+            self.line_text = match line {
                 Ok(Some(line)) => line,
                 Ok(None) => {
                     let Some(error) = self.decoder.failure.take() else { return Ok(false) };
-                    self.line += 1;
+                    self.line_number += 1;
                     return Err(self.placed(error));
                 }
                 Err(error) => return Err(self.placed(error)),
             };
-            self.line += inner;
+            self.line_number += inner;
             let header = std::mem::replace(&mut self.header, Header::No);
             let most = if header == Header::Match { usize::MAX } else { width + 1 };
             if header == Header::Yes {
                 continue;
             }
-            fields::split(&self.text, &self.layout, most, fields).map_err(|error| self.in_line(error))?;
+            fields::split(&self.line_text, &self.layout, most, fields).map_err(|error| self.in_line(error))?;
             if header == Header::No {
                 return Ok(true);
             }
@@ -267,13 +269,13 @@ impl Input {
         Ok(())
     }
 
-    fn row(&self, fields: &[Option<Bytes>]) -> SqlResult<Vec<Datum>> {
+    fn parse_row(&self, fields: &[Option<Bytes>]) -> SqlResult<Vec<Datum>> {
         let mut row = self.template.clone();
-        let env = Env { row: &[], params: &[], now_us: self.computed.1, settings: &self.settings };
-        for (at, default) in &self.computed.0 {
+        let env = Env { row: &[], params: &[], now_us: self.volatile_defaults.1, settings: &self.settings };
+        for (at, default) in &self.volatile_defaults.0 {
             row[*at] = default.eval(&env)?;
         }
-        if self.columns.is_empty() && self.text.is_empty() {
+        if self.columns.is_empty() && self.line_text.is_empty() {
             return Ok(row);
         }
         for (number, column) in self.columns.iter().enumerate() {
@@ -281,11 +283,13 @@ impl Input {
                 let name = &self.table.columns[column.column].name;
                 return Err(self.in_line(bad_format(format!("missing data for column \"{name}\""))));
             };
-            row[column.at] = match field {
-                None if column.not_null => self.datum(&Bytes::copy_from_slice(self.layout.null.as_bytes()), column)?,
-                Some(field) if column.null && field == &self.layout.null => self.null(column)?,
-                Some(field) => self.datum(field, column)?,
-                None => self.null(column)?,
+            row[column.row_position] = match field {
+                None if column.not_null => {
+                    self.parse_field(&Bytes::copy_from_slice(self.layout.null.as_bytes()), column)?
+                }
+                Some(field) if column.force_null && field == &self.layout.null => self.checked_null(column)?,
+                Some(field) => self.parse_field(field, column)?,
+                None => self.checked_null(column)?,
             };
         }
         if fields.len() > self.columns.len() {
@@ -299,7 +303,7 @@ impl Input {
 
     /// Returns NULL for a column, or fails if the column's domain forbids NULL. Domain constraints that cannot be
     /// evaluated without a session are skipped here, and checked when the row is inserted.
-    fn null(&self, column: &CopyColumn) -> SqlResult<Datum> {
+    fn checked_null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
         let check = || {
             pg::io::check_domain(oid, &pg::Value::Null, &values::session_snapshot(&self.settings, self.settings.now_us))
@@ -308,14 +312,14 @@ impl Input {
         match pg::types::is_domain(oid).then(check).flatten().map(SqlError::from) {
             Some(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => Err(error.with_place(format!(
                 "{}, column {}: null input",
-                self.place(),
+                self.error_context(),
                 self.table.columns[column.column].name
             ))),
             _ => Ok(Datum::Null),
         }
     }
 
-    fn datum(&self, field: &Bytes, column: &CopyColumn) -> SqlResult<Datum> {
+    fn parse_field(&self, field: &Bytes, column: &CopyColumn) -> SqlResult<Datum> {
         let name = &self.table.columns[column.column].name;
         if self.layout.kind == Kind::Binary {
             let encoding = self.layout.encoding.unwrap_or_default();
@@ -329,7 +333,7 @@ impl Input {
                     }
                     _ => error,
                 };
-                error.with_place(format!("{}, column {name}", self.place()))
+                error.with_place(format!("{}, column {name}", self.error_context()))
             });
         }
         let of = column.column_type;
@@ -342,12 +346,12 @@ impl Input {
             if error.sqlstate == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
                 return self.placed(error);
             }
-            error.with_place(format!("{}, column {name}: \"{}\"", self.place(), quoted_in_error(field)))
+            error.with_place(format!("{}, column {name}: \"{}\"", self.error_context(), truncate_for_error(field)))
         })
     }
 }
 
-fn quoted_in_error(bytes: &[u8]) -> String {
+fn truncate_for_error(bytes: &[u8]) -> String {
     // Only `SHOWN` characters are shown, of at most four bytes each, so decode no more than that needs.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN * 4 + 4)]);
     match text.char_indices().nth(SHOWN) {

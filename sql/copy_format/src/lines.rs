@@ -17,11 +17,11 @@ enum LineEnd {
 
 /// The quoting state within a CSV line.
 #[derive(Clone, Copy, Debug)]
-struct Quotes {
+struct QuoteState {
     quote: u8,
     /// The character that escapes a quote; `None` if quotes are escaped by doubling.
     escape: Option<u8>,
-    inside: bool,
+    in_quotes: bool,
     /// Whether the previous byte was the escape character, so that the next byte is escaped.
     escaped: bool,
 }
@@ -30,52 +30,52 @@ struct Quotes {
 #[derive(Debug, Default)]
 pub struct Lines {
     /// The start of an unfinished line, collected from earlier chunks.
-    begun: BytesMut,
+    partial_line: BytesMut,
     chunk: Bytes,
     /// The last byte of `begun` is a backslash, which escapes the next byte.
     escaped: bool,
     /// The quoting state; `None` unless the format is CSV.
-    quotes: Option<Quotes>,
+    quotes: Option<QuoteState>,
     /// The number of line breaks inside CSV quotes in the last returned line, so that line numbers stay correct.
-    inner: u64,
+    quoted_line_breaks: u64,
     /// Whether `begun` is a complete line that ended in CR, whose LF may still follow in the next chunk.
     after_cr: bool,
-    end: Option<LineEnd>,
-    finished: bool,
-    ended: bool,
+    line_ending: Option<LineEnd>,
+    is_input_finished: bool,
+    has_seen_end_marker: bool,
 }
 
 impl Lines {
     /// Creates a splitter for CSV.
     pub fn csv(quote: u8, escape: u8) -> Self {
         let escape = (escape != quote).then_some(escape);
-        Lines { quotes: Some(Quotes { quote, escape, inside: false, escaped: false }), ..Lines::default() }
+        Lines { quotes: Some(QuoteState { quote, escape, in_quotes: false, escaped: false }), ..Lines::default() }
     }
     /// Adds a chunk. All lines of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
-        debug_assert!(self.chunk.is_empty() && !self.finished);
-        if !self.ended {
+        debug_assert!(self.chunk.is_empty() && !self.is_input_finished);
+        if !self.has_seen_end_marker {
             self.chunk = chunk;
         }
     }
     /// Marks the end of the input. The last line may lack its terminator.
     pub fn finish(&mut self) {
-        self.finished = true;
+        self.is_input_finished = true;
     }
 
     /// Returns the next line without its terminator, or `None` if another chunk is needed or the input has ended. Fails
     /// with 22P04 for mixed terminators or `\.` within a line, and with 54000 for a line longer than
     /// [`super::MAX_LINE_BYTES`].
     pub fn next_line(&mut self) -> SqlResult<Option<Bytes>> {
-        if self.begun.is_empty() {
-            self.inner = 0;
+        if self.partial_line.is_empty() {
+            self.quoted_line_breaks = 0;
         }
         let line = self.raw_line()?;
         match line {
             Some(line) if &line[..] == b"\\." => {
-                self.ended = true;
+                self.has_seen_end_marker = true;
                 self.chunk = Bytes::new();
-                self.begun = BytesMut::new();
+                self.partial_line = BytesMut::new();
                 Ok(None)
             }
             Some(line) if self.quotes.is_none() && has_end_marker(&line) => {
@@ -87,37 +87,37 @@ impl Lines {
 
     /// Returns the number of quoted line breaks in the line returned last.
     pub fn inner(&self) -> u64 {
-        self.inner
+        self.quoted_line_breaks
     }
 
     fn raw_line(&mut self) -> SqlResult<Option<Bytes>> {
-        if self.ended {
+        if self.has_seen_end_marker {
             return Ok(None);
         }
         if self.after_cr
-            && let Some(line) = self.decide_cr()?
+            && let Some(line) = self.resolve_pending_cr()?
         {
             return Ok(Some(line));
         }
         let end = if self.quotes.is_some() { self.unquoted_end() } else { self.unescaped_end() };
         match end {
             Some(at) if self.chunk[at] == b'\n' => {
-                self.expect(LineEnd::Lf)?;
-                return self.take(at, 1).map(Some);
+                self.check_line_ending(LineEnd::Lf)?;
+                return self.take_line(at, 1).map(Some);
             }
-            Some(at) => match self.carriage_return(at)? {
-                Some(len) => return self.take(at, len).map(Some),
+            Some(at) => match self.cr_terminator_length(at)? {
+                Some(len) => return self.take_line(at, len).map(Some),
                 None => {
                     self.after_cr = true;
                     self.buffer_unfinished(at)?;
-                    return if self.finished { self.decide_cr() } else { Ok(None) };
+                    return if self.is_input_finished { self.resolve_pending_cr() } else { Ok(None) };
                 }
             },
             None => {}
         }
         self.buffer_unfinished(self.chunk.len())?;
-        if self.finished && !self.begun.is_empty() {
-            return Ok(Some(std::mem::take(&mut self.begun).freeze()));
+        if self.is_input_finished && !self.partial_line.is_empty() {
+            return Ok(Some(std::mem::take(&mut self.partial_line).freeze()));
         }
         Ok(None)
     }
@@ -143,20 +143,20 @@ impl Lines {
     /// Returns the position of the chunk's first unquoted LF or CR.
     fn unquoted_end(&mut self) -> Option<usize> {
         let quotes = self.quotes.as_mut()?;
-        let counted = if self.end == Some(LineEnd::Lf) { b'\n' } else { b'\r' };
+        let counted = if self.line_ending == Some(LineEnd::Lf) { b'\n' } else { b'\r' };
         for (at, byte) in self.chunk.iter().enumerate() {
             let byte = *byte;
-            if quotes.inside && Some(byte) == quotes.escape {
+            if quotes.in_quotes && Some(byte) == quotes.escape {
                 quotes.escaped = !quotes.escaped;
                 continue;
             }
             if byte == quotes.quote && !quotes.escaped {
-                quotes.inside = !quotes.inside;
+                quotes.in_quotes = !quotes.in_quotes;
             }
             quotes.escaped = false;
-            match (byte, quotes.inside) {
+            match (byte, quotes.in_quotes) {
                 (b'\n' | b'\r', false) => return Some(at),
-                (byte, true) if byte == counted => self.inner += 1,
+                (byte, true) if byte == counted => self.quoted_line_breaks += 1,
                 _ => {}
             }
         }
@@ -165,36 +165,36 @@ impl Lines {
 
     /// Returns the length of the terminator that starts with the `\r` at `at`; `None` if that depends on the next
     /// chunk.
-    fn carriage_return(&mut self, at: usize) -> SqlResult<Option<usize>> {
-        match (self.end, self.chunk.get(at + 1)) {
+    fn cr_terminator_length(&mut self, at: usize) -> SqlResult<Option<usize>> {
+        match (self.line_ending, self.chunk.get(at + 1)) {
             (Some(LineEnd::Cr), _) => Ok(Some(1)),
-            (Some(LineEnd::Lf), _) => Err(self.literal_cr()),
+            (Some(LineEnd::Lf), _) => Err(self.literal_cr_error()),
             (_, None) => Ok(None),
-            (_, Some(b'\n')) => self.expect(LineEnd::CrLf).map(|()| Some(2)),
-            (_, Some(_)) => self.expect(LineEnd::Cr).map(|()| Some(1)),
+            (_, Some(b'\n')) => self.check_line_ending(LineEnd::CrLf).map(|()| Some(2)),
+            (_, Some(_)) => self.check_line_ending(LineEnd::Cr).map(|()| Some(1)),
         }
     }
 
     /// Returns the line whose `\r` ended the previous chunk, once the next byte is known.
-    fn decide_cr(&mut self) -> SqlResult<Option<Bytes>> {
+    fn resolve_pending_cr(&mut self) -> SqlResult<Option<Bytes>> {
         let len = match self.chunk.first() {
-            None if !self.finished => return Ok(None),
+            None if !self.is_input_finished => return Ok(None),
             Some(b'\n') => {
-                self.expect(LineEnd::CrLf)?;
+                self.check_line_ending(LineEnd::CrLf)?;
                 1
             }
             _ => {
-                self.expect(LineEnd::Cr)?;
+                self.check_line_ending(LineEnd::Cr)?;
                 0
             }
         };
         self.after_cr = false;
         let _ = self.chunk.split_to(len);
-        Ok(Some(std::mem::take(&mut self.begun).freeze()))
+        Ok(Some(std::mem::take(&mut self.partial_line).freeze()))
     }
 
-    fn expect(&mut self, end: LineEnd) -> SqlResult<()> {
-        match (*self.end.get_or_insert(end), end) {
+    fn check_line_ending(&mut self, end: LineEnd) -> SqlResult<()> {
+        match (*self.line_ending.get_or_insert(end), end) {
             (expected, end) if expected == end => Ok(()),
             (_, LineEnd::Lf) if self.quotes.is_some() => {
                 Err(bad_format("unquoted newline found in data")
@@ -203,24 +203,24 @@ impl Lines {
             (_, LineEnd::Lf) => {
                 Err(bad_format("literal newline found in data").with_hint("Use \"\\n\" to represent newline."))
             }
-            _ => Err(self.literal_cr()),
+            _ => Err(self.literal_cr_error()),
         }
     }
 
     /// Takes the line that ends at `at`, and skips its terminator of `len` bytes.
-    fn take(&mut self, at: usize, len: usize) -> SqlResult<Bytes> {
+    fn take_line(&mut self, at: usize, len: usize) -> SqlResult<Bytes> {
         let tail = self.chunk.split_to(at);
         let _ = self.chunk.split_to(len);
-        check_length(self.begun.len() + tail.len())?;
-        if self.begun.is_empty() {
+        check_length(self.partial_line.len() + tail.len())?;
+        if self.partial_line.is_empty() {
             return Ok(tail);
         }
-        let mut line = std::mem::take(&mut self.begun);
+        let mut line = std::mem::take(&mut self.partial_line);
         line.extend_from_slice(&tail);
         Ok(line.freeze())
     }
 
-    fn literal_cr(&self) -> SqlError {
+    fn literal_cr_error(&self) -> SqlError {
         if self.quotes.is_some() {
             return bad_format("unquoted carriage return found in data")
                 .with_hint("Use quoted CSV field to represent carriage return.");
@@ -230,8 +230,8 @@ impl Lines {
 
     /// Appends the chunk's first `at` bytes to the unfinished line, and discards the chunk.
     fn buffer_unfinished(&mut self, at: usize) -> SqlResult<()> {
-        check_length(self.begun.len() + at)?;
-        self.begun.extend_from_slice(&self.chunk[..at]);
+        check_length(self.partial_line.len() + at)?;
+        self.partial_line.extend_from_slice(&self.chunk[..at]);
         self.chunk = Bytes::new();
         Ok(())
     }

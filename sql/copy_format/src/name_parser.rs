@@ -15,7 +15,7 @@ use pg::{AnalyzerCatalog, SessionSnapshot};
 /// The objects that the values of one table can name, as of one version of the catalog.
 #[derive(Debug)]
 pub struct NameParser {
-    names: Arc<AnalyzerCatalog>,
+    catalog: Arc<AnalyzerCatalog>,
     /// The oids of the columns' types whose values have names.
     types: BTreeSet<u32>,
 }
@@ -36,7 +36,7 @@ impl NameParser {
         }
         // The table's name loads its columns' types, and the name of an alias type loads the objects of its kind.
         let sql = format!("{}.{} {}", quoted(&table.schema), quoted(&table.name), words.join(" "));
-        Ok(Some(NameParser { names: analyzer_catalog::of(&sql, catalog)?, types }))
+        Ok(Some(NameParser { catalog: analyzer_catalog::of(&sql, catalog)?, types }))
     }
 
     /// Returns whether the values of a column of this type need [`Self::parse`].
@@ -47,7 +47,7 @@ impl NameParser {
     /// Like [`text::parse`]. Fails with 42P01, 42704 or 42883 for an unknown name.
     pub fn parse(&self, input: &Bytes, of: ColumnType, session_snapshot: &SessionSnapshot) -> SqlResult<Datum> {
         let oid = of.pg_type.oid();
-        let value = self.names.input(oid, text::checked_text(input)?.as_str(), session_snapshot)?;
+        let value = self.catalog.input(oid, text::checked_text(input)?.as_str(), session_snapshot)?;
         pg::io::check_domain(oid, &value, session_snapshot)?;
         values::datum(value, of)
     }

@@ -20,12 +20,12 @@ pub struct RowWriter {
     settings: FormatSettings,
     layout: Layout,
     /// For each column, whether FORCE_QUOTE applies.
-    quoted: Vec<bool>,
+    force_quote: Vec<bool>,
     scratch: String,
-    begun: bool,
+    is_header_written: bool,
     out: BytesMut,
     /// The end offset in `out` of each complete CopyData message.
-    ends: Vec<usize>,
+    message_ends: Vec<usize>,
 }
 
 /// The payloads of several CopyData messages. Each holds one row, as in PostgreSQL, because drivers rely on that.
@@ -67,11 +67,11 @@ impl RowWriter {
             types,
             settings: settings.clone(),
             layout: layout.clone(),
-            quoted,
+            force_quote: quoted,
             scratch: String::new(),
-            begun: false,
+            is_header_written: false,
             out: BytesMut::new(),
-            ends: Vec::new(),
+            message_ends: Vec::new(),
         })
     }
     /// How many columns a row has.
@@ -84,42 +84,42 @@ impl RowWriter {
     }
     /// Adds a row. `row` has a datum for each column. Fails with 22P05 for a character that the encoding lacks.
     pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) -> SqlResult<()> {
-        self.begin();
+        self.write_header_once();
         let mut out = std::mem::take(&mut self.out);
         let (start, encoding) = (out.len(), self.layout.encoding.unwrap_or_default());
         if self.is_binary() {
-            self.tuple(row, &mut out);
+            self.write_tuple(row, &mut out);
             crate::recode::row(&mut out, start, &self.types, &[Format::Binary], encoding)?;
         } else {
-            self.line(row, &mut out);
+            self.write_line(row, &mut out);
             if encoding.converts() {
                 let line = encoding.encode(&out[start..])?.into_owned();
                 out.truncate(start);
                 out.put_slice(&line);
             }
         }
-        self.ends.push(out.len());
+        self.message_ends.push(out.len());
         self.out = out;
         Ok(())
     }
     /// Ends the output, with the trailer if the format is binary.
     pub fn finish(&mut self) {
-        self.begin();
+        self.write_header_once();
         if self.is_binary() {
             self.out.put_i16(-1);
-            self.ends.push(self.out.len());
+            self.message_ends.push(self.out.len());
         }
     }
     /// Takes the messages written since the last call; `None` if there are none.
     pub fn take(&mut self) -> Option<CopyMessages> {
-        let ends = std::mem::take(&mut self.ends);
+        let ends = std::mem::take(&mut self.message_ends);
         (!ends.is_empty()).then(|| CopyMessages { data: self.out.split().freeze(), ends })
     }
 
     /// Writes the header on the first call. In text and CSV it is an optional line of column names. The binary header
     /// is sent in the same CopyData message as the first tuple.
-    fn begin(&mut self) {
-        if std::mem::replace(&mut self.begun, true) {
+    fn write_header_once(&mut self) {
+        if std::mem::replace(&mut self.is_header_written, true) {
             return;
         }
         let mut out = std::mem::take(&mut self.out);
@@ -129,17 +129,17 @@ impl RowWriter {
             out.put_u64(0);
         } else if self.layout.header != Header::No {
             for (at, name) in self.names.iter().enumerate() {
-                self.field(at, name, false, &mut out);
+                self.write_field(at, name, false, &mut out);
             }
             out.put_u8(b'\n');
             let line = self.layout.encoding.unwrap_or_default().encode_lossy(&out).into_owned();
             out = BytesMut::from(&line[..]);
-            self.ends.push(out.len());
+            self.message_ends.push(out.len());
         }
         self.out = out;
     }
 
-    fn line<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
+    fn write_line<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
         let mut scratch = std::mem::take(&mut self.scratch);
         for (at, datum) in row.into_iter().enumerate() {
             if datum.is_null() {
@@ -152,13 +152,13 @@ impl RowWriter {
             scratch.clear();
             text::format(datum, self.types[at], &self.settings, &mut scratch);
             self.layout.encoding.unwrap_or_default().fold_ascii(&mut scratch);
-            self.field(at, &scratch, self.quoted[at], out);
+            self.write_field(at, &scratch, self.force_quote[at], out);
         }
         self.scratch = scratch;
         out.put_u8(b'\n');
     }
 
-    fn tuple<'a>(&self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
+    fn write_tuple<'a>(&self, row: impl IntoIterator<Item = &'a Datum>, out: &mut BytesMut) {
         out.put_i16(self.types.len() as i16);
         for (datum, column_type) in row.into_iter().zip(&self.types) {
             if datum.is_null() {
@@ -174,7 +174,7 @@ impl RowWriter {
     }
 
     /// Appends a field, escaped or quoted as the format requires.
-    fn field(&self, at: usize, text: &str, quoted: bool, out: &mut BytesMut) {
+    fn write_field(&self, at: usize, text: &str, quoted: bool, out: &mut BytesMut) {
         if at > 0 {
             out.put_u8(self.layout.delimiter);
         }

@@ -8,7 +8,7 @@ use catalog::{
 use pg::{Conversion, Encoding};
 
 /// Returns the type as which a value converts: its text form is plain text.
-fn converted_as(pg_type: PgType, format: Format) -> u32 {
+fn conversion_type(pg_type: PgType, format: Format) -> u32 {
     if format == Format::Text { pg::oid::TEXT } else { pg_type.oid() }
 }
 
@@ -18,7 +18,7 @@ pub fn parameter(bytes: Bytes, pg_type: PgType, format: Format, from: Encoding) 
         return Ok(bytes);
     }
     let mut out = Vec::with_capacity(2 * bytes.len());
-    Conversion::From(from).value(converted_as(pg_type, format), &bytes, &mut out)?;
+    Conversion::From(from).value(conversion_type(pg_type, format), &bytes, &mut out)?;
     Ok(out.into())
 }
 
@@ -32,7 +32,7 @@ pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Fo
     let (mut rest, mut converted) = (&out[first..], Vec::with_capacity(out.len() - first));
     for (at, column) in types.iter().enumerate() {
         let format = formats.get(at).or(formats.first()).copied().unwrap_or_default();
-        Conversion::To(to).field(converted_as(column.pg_type, format), &mut rest, &mut converted)?;
+        Conversion::To(to).field(conversion_type(column.pg_type, format), &mut rest, &mut converted)?;
     }
     out.truncate(first);
     out.extend_from_slice(&converted);
@@ -44,7 +44,7 @@ pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Fo
 #[derive(Debug, Default)]
 pub(crate) struct StreamDecoder {
     /// The bytes of a character that continues in the next chunk.
-    incomplete: Vec<u8>,
+    partial_character: Vec<u8>,
     /// The error that ended the conversion. It is due after the lines before it.
     pub failure: Option<SqlError>,
 }
@@ -55,9 +55,10 @@ impl StreamDecoder {
         if !from.converts() {
             return chunk;
         }
-        let (bytes, mut out) = ([&self.incomplete[..], &chunk[..]].concat(), Vec::with_capacity(2 * chunk.len()));
+        let (bytes, mut out) =
+            ([&self.partial_character[..], &chunk[..]].concat(), Vec::with_capacity(2 * chunk.len()));
         match from.decode_prefix(&bytes, &mut out) {
-            Ok(incomplete) => self.incomplete = incomplete.to_vec(),
+            Ok(incomplete) => self.partial_character = incomplete.to_vec(),
             Err(error) => self.failure = Some(error.into()),
         }
         out.into()
@@ -65,7 +66,7 @@ impl StreamDecoder {
 
     /// Marks the end of the input. Returns `false` if it ends within a character.
     pub fn finish(&mut self, from: Encoding) -> bool {
-        self.failure = self.failure.take().or_else(|| from.decode(&self.incomplete).err().map(SqlError::from));
+        self.failure = self.failure.take().or_else(|| from.decode(&self.partial_character).err().map(SqlError::from));
         self.failure.is_none()
     }
 }

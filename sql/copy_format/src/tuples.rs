@@ -30,9 +30,9 @@ enum Stage {
 pub struct Tuples {
     buffer: BytesMut,
     /// The buffer length needed before parsing the current tuple is worth another attempt.
-    needed: usize,
+    needed_bytes: usize,
     stage: Stage,
-    finished: bool,
+    is_input_finished: bool,
 }
 
 impl Tuples {
@@ -42,7 +42,7 @@ impl Tuples {
     }
     /// Marks the end of the input.
     pub fn finish(&mut self) {
-        self.finished = true;
+        self.is_input_finished = true;
     }
 
     /// Puts the next tuple's fields into `fields`, with `None` for NULL. Returns `false` if another chunk is needed or
@@ -51,7 +51,7 @@ impl Tuples {
         loop {
             match self.stage {
                 Stage::Signature => {
-                    if !self.header()? {
+                    if !self.read_header()? {
                         return Ok(false);
                     }
                 }
@@ -60,14 +60,16 @@ impl Tuples {
                     self.buffer.advance(skipped);
                     match left - skipped {
                         0 => self.stage = Stage::Rows,
-                        _ if self.finished => return Err(bad_format("invalid COPY file header (wrong length)")),
+                        _ if self.is_input_finished => {
+                            return Err(bad_format("invalid COPY file header (wrong length)"));
+                        }
                         left => {
                             self.stage = Stage::Extension(left);
                             return Ok(false);
                         }
                     }
                 }
-                Stage::Rows => return self.tuple(width, fields),
+                Stage::Rows => return self.read_tuple(width, fields),
                 Stage::End if self.buffer.is_empty() => return Ok(false),
                 Stage::End => return Err(bad_format("received copy data after EOF marker")),
             }
@@ -76,15 +78,15 @@ impl Tuples {
 
     /// Reads the fixed part of the binary COPY header: signature, flags and extension length. Returns `false` if more
     /// input is needed.
-    fn header(&mut self) -> SqlResult<bool> {
+    fn read_header(&mut self) -> SqlResult<bool> {
         let compared = self.buffer.len().min(SIGNATURE.len());
         let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
-        if self.buffer[..compared] != SIGNATURE[..compared] || (self.finished && compared < SIGNATURE.len()) {
+        if self.buffer[..compared] != SIGNATURE[..compared] || (self.is_input_finished && compared < SIGNATURE.len()) {
             return Err(bad_format("COPY file signature not recognized"));
         }
         let (flags, length) = (number(SIGNATURE.len()), number(SIGNATURE.len() + 4));
         match flags {
-            None if self.finished => return Err(bad_format("invalid COPY file header (missing flags)")),
+            None if self.is_input_finished => return Err(bad_format("invalid COPY file header (missing flags)")),
             Some(flags) if flags & 1 << 16 != 0 => return Err(bad_format("invalid COPY file header (WITH OIDS)")),
             Some(flags) if flags >> 16 != 0 => {
                 return Err(bad_format("unrecognized critical flags in COPY file header"));
@@ -92,7 +94,7 @@ impl Tuples {
             _ => {}
         }
         match length.map(usize::try_from) {
-            None if !self.finished => Ok(false),
+            None if !self.is_input_finished => Ok(false),
             Some(Ok(length)) => {
                 self.buffer.advance(SIGNATURE.len() + 8);
                 self.stage = Stage::Extension(length);
@@ -102,9 +104,9 @@ impl Tuples {
         }
     }
 
-    fn tuple(&mut self, width: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
-        if self.buffer.len() < self.needed.max(2) {
-            return match self.finished && self.buffer.len() >= 2 {
+    fn read_tuple(&mut self, width: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
+        if self.buffer.len() < self.needed_bytes.max(2) {
+            return match self.is_input_finished && self.buffer.len() >= 2 {
                 true => Err(bad_format("unexpected EOF in COPY data")),
                 false => Ok(false),
             };
@@ -123,7 +125,7 @@ impl Tuples {
             let length = self.buffer.get(at..at + 4).and_then(|length| length.try_into().ok()).map(i32::from_be_bytes);
             at += 4;
             let length = match length {
-                None => return self.wait_for(at),
+                None => return self.request_more_input(at),
                 Some(-1) => None,
                 Some(length) => Some(usize::try_from(length).map_err(|_| bad_format("invalid field size"))?),
             };
@@ -132,19 +134,19 @@ impl Tuples {
             ends.push((length, at));
         }
         if self.buffer.len() < at {
-            return self.wait_for(at);
+            return self.request_more_input(at);
         }
         let tuple = self.buffer.split_to(at).freeze();
-        self.needed = 0;
+        self.needed_bytes = 0;
         fields.extend(ends.into_iter().map(|(length, end)| length.map(|length| tuple.slice(end - length..end))));
         Ok(true)
     }
 
-    fn wait_for(&mut self, needed: usize) -> SqlResult<bool> {
-        if self.finished {
+    fn request_more_input(&mut self, needed: usize) -> SqlResult<bool> {
+        if self.is_input_finished {
             return Err(bad_format("unexpected EOF in COPY data"));
         }
-        self.needed = needed;
+        self.needed_bytes = needed;
         Ok(false)
     }
 }

@@ -16,8 +16,11 @@ pub fn gated_features(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<Fea
         parts.any(|id| catalog.by_id(id).is_some())
     };
     let has_mixed_key = |table: &Table| {
-        table.foreign_keys.iter().any(|key| foreign_key::is_mixed(catalog, table, key))
-            || catalog.keys_on(table).into_iter().any(|(child, key)| foreign_key::is_mixed(catalog, child, key))
+        table.foreign_keys.iter().any(|key| foreign_key::needs_type_conversion(catalog, table, key))
+            || catalog
+                .keys_on(table)
+                .into_iter()
+                .any(|(child, key)| foreign_key::needs_type_conversion(catalog, child, key))
     };
     let uses = [
         (Feature::RowTypeColumns, pending.tables_since(before).any(has_row_type)),

@@ -44,7 +44,7 @@ pub struct DroppedObjects {
 }
 
 /// The command tag and the object of a row of `pg_event_trigger_ddl_commands()`.
-type Step = (&'static str, Address);
+type CommandRow = (&'static str, Address);
 
 /// Returns an object's schema, with `pg_temp` for a temporary one.
 fn schema_value(schema: Option<&String>) -> Value {
@@ -64,7 +64,7 @@ impl ExecutedCommand {
             return Ok(vec![row(nowhere, self.command.tag, kind.to_owned(), [Value::Null, Value::Null])]);
         }
         let mut rows = Rows::new();
-        for (tag, address) in self.steps() {
+        for (tag, address) in self.command_rows() {
             if let (kind, Some(found)) = identify(now, address)? {
                 let names = [schema_value(found.schema.as_ref()), Value::Text(found.text)];
                 rows.push(row(address_values(address), tag, kind, names));
@@ -73,19 +73,19 @@ impl ExecutedCommand {
         Ok(rows)
     }
 
-    fn created(&self) -> impl Iterator<Item = u32> {
+    fn created_ids(&self) -> impl Iterator<Item = u32> {
         self.written.iter().copied().filter(|id| !self.before.has(*id))
     }
 
     /// Returns the steps in which PostgreSQL runs the command. For example, CREATE TABLE creates the sequences of its
     /// serial columns first, and its indexes afterwards.
-    fn steps(&self) -> Vec<Step> {
+    fn command_rows(&self) -> Vec<CommandRow> {
         let tag = self.command.tag;
         let addresses = match &self.command.subject {
             CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
             CommandSubject::Altered(name) => Vec::from_iter(resolve(&self.before, name).ok().map(|table| (tag, table))),
-            CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index(table)),
-            CommandSubject::Created(name) => self.creation(name.as_ref()),
+            CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index_row(table)),
+            CommandSubject::Created(name) => self.create_rows(name.as_ref()),
         };
         if !matches!(tag, "CREATE TABLE" | "ALTER TABLE") {
             return addresses;
@@ -102,7 +102,7 @@ impl ExecutedCommand {
             .collect()
     }
 
-    fn new_index(&self, table: &ObjectReference) -> Option<Step> {
+    fn new_index_row(&self, table: &ObjectReference) -> Option<CommandRow> {
         let id = pg::oids::id_of(resolve(&self.after, table).ok()?.oid)?;
         let (old, now) = self.before.by_id(id).zip(self.after.by_id(id))?;
         let new = oids::indexes(now)
@@ -112,7 +112,7 @@ impl ExecutedCommand {
     }
 
     /// Returns the steps of a CREATE. `name` is the object that it may have replaced instead.
-    fn creation(&self, name: Option<&ObjectReference>) -> Vec<Step> {
+    fn create_rows(&self, name: Option<&ObjectReference>) -> Vec<CommandRow> {
         let (tag, after) = (self.command.tag, &self.after);
         let is_reported = |kind: ObjectKind| match tag {
             "CREATE SCHEMA" => kind == ObjectKind::Schema,
@@ -120,14 +120,14 @@ impl ExecutedCommand {
             _ => !matches!(kind, ObjectKind::Query | ObjectKind::Condition | ObjectKind::Note),
         };
         if let Some(table) = self
-            .created()
+            .created_ids()
             .find_map(|id| after.by_id(id))
             .filter(|_| !matches!(tag, "CREATE SCHEMA" | "CREATE EXTENSION"))
         {
-            return self.table_creation(table);
+            return self.create_table_rows(table);
         }
         let is_own = |id: &u32| after.object(*id).map_or(tag == "CREATE SEQUENCE", |object| is_reported(object.kind));
-        let mut ids = Vec::from_iter(self.created().filter(is_own));
+        let mut ids = Vec::from_iter(self.created_ids().filter(is_own));
         ids.sort_by_key(|id| after.object(*id).is_some_and(|object| object.kind == ObjectKind::Publication));
         let mut steps = Vec::new();
         for addresses in ids.into_iter().filter_map(|id| after.addresses(id).ok()) {
@@ -146,7 +146,7 @@ impl ExecutedCommand {
     }
 
     /// Returns the steps of CREATE TABLE: the table, then the indexes and foreign keys that it has not inherited.
-    fn table_creation(&self, table: &Table) -> Vec<Step> {
+    fn create_table_rows(&self, table: &Table) -> Vec<CommandRow> {
         let members = partition_members(&self.after, table);
         let is_own = |oid: &u32| members.iter().all(|member| member.own.oid != *oid);
         let indexes = oids::indexes(table).map(|(oid, _)| oid).filter(is_own);
@@ -163,7 +163,7 @@ impl ExecutedCommand {
         // A dropped column stays in `pg_attribute` under another name.
         let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
         let is_gone = |address: &Address| identity(after, address) != identity(before, address);
-        let parts = self.command.dropped_parts.iter().flat_map(|part| self.with_inherited(part));
+        let parts = self.command.dropped_parts.iter().flat_map(|part| self.names_with_descendants(part));
         targets.extend(parts.filter_map(|part| resolve(before, &part).ok()).filter(is_gone));
         if self.command.tag == "ALTER PUBLICATION" {
             let members = before.of_kind(ObjectKind::PublishedTable).chain(before.of_kind(ObjectKind::PublishedSchema));
@@ -185,7 +185,7 @@ impl ExecutedCommand {
     }
 
     /// Returns the name of a part of a table, and the names of the same part in the table's descendants.
-    fn with_inherited(&self, part: &ObjectReference) -> Vec<ObjectReference> {
+    fn names_with_descendants(&self, part: &ObjectReference) -> Vec<ObjectReference> {
         let table = match &part.names[..] {
             [table, _] => self.before.resolve(None, table).ok(),
             [schema, table, _] => self.before.resolve(Some(schema.as_str()), table).ok(),

@@ -49,7 +49,7 @@ pub struct Request {
 impl Request {
     /// Parses a DROP statement and resolves its names. Fails with 42501 unless the user may drop those objects.
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
-        let parsed = object::parsed(sql)?;
+        let parsed = object::parse_statement(sql)?;
         let drop_statement = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
         let mut request = Request {
             cascade: drop_statement.cascade,
@@ -58,7 +58,8 @@ impl Request {
         };
         if let Some(pg::extensions::Statement::Drop { names, .. }) = pg::extensions::Statement::of(&parsed)? {
             for name in names {
-                let found = extension::resolve(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
+                let found =
+                    extension::find_installed(catalog, &name).and_then(|(found, _)| catalog.addresses(found.id));
                 request.add(found, drop_statement.if_exists)?;
             }
         } else if let Some((class, names)) = &drop_statement.unqualified {
@@ -72,13 +73,16 @@ impl Request {
             if drop_statement.concurrently {
                 check_concurrent(catalog, names, drop_statement.cascade)?;
             }
-            names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), drop_statement.if_exists))?;
+            names
+                .iter()
+                .try_for_each(|name| request.add(resolve_relation(catalog, *class, name), drop_statement.if_exists))?;
         } else {
             let session_snapshot = pg::SessionSnapshot {
                 schemas: catalog.searched().schemas().map(str::to_owned).collect(),
                 ..pg::SessionSnapshot::default()
             };
-            let found = object::names_for(&parsed, &session_snapshot, catalog)?.dropped_by(&parsed, &session_snapshot);
+            let found = object::analyzer_catalog_for(&parsed, &session_snapshot, catalog)?
+                .dropped_by(&parsed, &session_snapshot);
             let (targets, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
             (request.named, request.skipped) = (targets, skipped.into_iter().map(object::notice).collect());
         }
@@ -92,7 +96,7 @@ impl Request {
     pub(crate) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
         match found {
             Ok(found) => self.named.extend(found),
-            Err(error) if if_exists && is_missing(&error) => {
+            Err(error) if if_exists && is_undefined_error(&error) => {
                 self.skipped.push(SqlError::notice(
                     Severity::Notice,
                     SqlState::SUCCESS,
@@ -106,7 +110,7 @@ impl Request {
 }
 
 /// Returns true for the error that an object or its schema does not exist.
-fn is_missing(error: &SqlError) -> bool {
+fn is_undefined_error(error: &SqlError) -> bool {
     use catalog::error::SqlState as S;
     [S::UNDEFINED_OBJECT, S::UNDEFINED_TABLE, S::UNDEFINED_COLUMN, S::INVALID_SCHEMA_NAME].contains(&error.sqlstate)
 }
@@ -117,7 +121,9 @@ pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> 
     let mut request = Request::default();
     for object in &statement.objects {
         let found = match (object.kind.as_str(), object.names.split_last()) {
-            ("foreign table", Some((name, above))) => foreign_table(catalog, &(above.last().cloned(), name.clone())),
+            ("foreign table", Some((name, above))) => {
+                reject_foreign_table(catalog, &(above.last().cloned(), name.clone()))
+            }
             (kind, _) => match object_address::resolve(catalog, object) {
                 Ok(_) if kind == "role" => continue,
                 Ok(_) => Err(SqlError::unsupported(format!("{} of a built-in object", statement.tag))),
@@ -133,10 +139,10 @@ pub fn of_nothing(catalog: &Arc<CatalogSnapshot>, statement: &DropOfNothing) -> 
 }
 
 /// Fails with the error for the name of a foreign table, of which there are none.
-fn foreign_table(catalog: &CatalogSnapshot, name: &TableName) -> SqlResult<Vec<Address>> {
+fn reject_foreign_table(catalog: &CatalogSnapshot, name: &TableName) -> SqlResult<Vec<Address>> {
     name.0.iter().try_for_each(|schema| catalog.securable_schema(schema).map(|_| ()))?;
     Err(match catalog.securable_relation(name) {
-        Ok(found) => wrong_kind(&found, "a foreign table"),
+        Ok(found) => wrong_kind_error(&found, "a foreign table"),
         Err(_) => SqlError::new(SqlState::UNDEFINED_OBJECT, format!("foreign table \"{}\" does not exist", name.1)),
     })
 }
@@ -145,14 +151,14 @@ fn with_article(class: Class) -> String {
     format!("{} {}", if class == Class::Index { "an" } else { "a" }, class.noun())
 }
 
-fn wrong_kind(found: &Securable, expected_kind: &str) -> SqlError {
+fn wrong_kind_error(found: &Securable, expected_kind: &str) -> SqlError {
     let hint = format!("Use DROP {} to remove {}.", found.class.noun().to_uppercase(), with_article(found.class));
     SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected_kind}", found.name)).with_hint(hint)
 }
 
 /// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
 /// for an unknown name, and 42809 for another class.
-fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
+fn resolve_relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
     let found = catalog.securable_relation(name).or_else(|error| {
         if error.sqlstate != SqlState::UNDEFINED_TABLE {
             return Err(error);
@@ -165,7 +171,7 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
         Err(SqlError::new(state, format!("{} \"{}\" does not exist", class.noun(), name.1)))
     })?;
     if found.class != class {
-        return Err(wrong_kind(&found, &with_article(class)));
+        return Err(wrong_kind_error(&found, &with_article(class)));
     }
     if found.is_builtin() {
         return Err(denied(format!("permission denied: \"{}\" is a system catalog", found.name)));
@@ -175,7 +181,7 @@ fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlRes
 
 /// The phases of a DROP, in execution order. An earlier phase may still need the objects that a later one removes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum DropPhase {
     Parts,
     Columns,
     Tables,
@@ -198,37 +204,40 @@ pub async fn run(
     let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
     let whole = BTreeSet::from_iter(
-        closure.addresses().filter(|candidate| !is_part(*candidate)).filter_map(|address| object_of(address.oid)),
+        closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| object_of(address.oid)),
     );
     let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
         let step = match entity {
             // Drop a partitioned table before its partitions, so that dropping them need not update any bounds.
-            Entity::Table(_) => (Step::Tables, -place),
+            Entity::Table(_) => (DropPhase::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
             // Skip the constraint of a constraint trigger, and a trigger's copies on partitions. Dropping the trigger
             // removes both.
             Entity::Object(object)
-                if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
+                if object.kind == ObjectKind::Trigger
+                    && (is_subobject(address) || closure.is_partition_member(address)) =>
             {
                 continue;
             }
-            Entity::Object(object) if is_part(address) && whole.contains(&object.id) => continue,
+            Entity::Object(object) if is_subobject(address) && whole.contains(&object.id) => continue,
             Entity::Object(_) if address.is_family_member() => continue,
             Entity::Column(table, _) => {
                 narrowed.insert(table.id);
-                (Step::Columns, place)
+                (DropPhase::Columns, place)
             }
             // Drop operators before types. Dropping one redefines the operators that name it as COMMUTATOR or NEGATOR,
             // and their argument types must still exist for that.
             Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
-                (Step::Parts, place)
+                (DropPhase::Parts, place)
             }
-            Entity::Object(object) if object.kind.is_text_search() => (Step::Others, place),
-            Entity::Object(object) if is_part(address) || !is_needed_by_tables(object) => (Step::Parts, place),
-            Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (Step::Others, place),
-            _ => (Step::Parts, place),
+            Entity::Object(object) if object.kind.is_text_search() => (DropPhase::Others, place),
+            Entity::Object(object) if is_subobject(address) || !is_needed_by_tables(object) => {
+                (DropPhase::Parts, place)
+            }
+            Entity::Object(_) | Entity::Sequence(_) | Entity::Schema(_) => (DropPhase::Others, place),
+            _ => (DropPhase::Parts, place),
         };
         steps.push((step, address));
     }
@@ -250,13 +259,13 @@ pub async fn run(
     let session_snapshot = Arc::clone(&pending.session_snapshot);
     for table in narrowed {
         let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
-        Box::pin(crate::object::stored_type::follow_table(place, pending, &before, table)).await?;
+        Box::pin(crate::object::stored_type::rewrite_row_type_users(place, pending, &before, table)).await?;
     }
     Ok(notices)
 }
 
 /// Returns whether the address is that of a column, a constraint or a member of an operator family.
-fn is_part(address: Address) -> bool {
+fn is_subobject(address: Address) -> bool {
     address.column != 0 || address.class == PG_CONSTRAINT || address.is_family_member()
 }
 
@@ -279,7 +288,7 @@ async fn remove(
         Entity::Column(table, at) => {
             let kept_positions = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
             pending.put(Arc::new(foreign_key::next(table).with_columns(&kept_positions)));
-            alter::moved_columns(pending, table, &kept_positions);
+            alter::remap_referenced_columns(pending, table, &kept_positions);
         }
         Entity::Default(table, at) => {
             let mut new = foreign_key::next(table);
@@ -309,7 +318,7 @@ async fn remove(
             if object.extension.is_none()
                 && (address.column != 0 || matches!(address.class, PG_CONSTRAINT | PG_OPERATOR)) =>
         {
-            remove_part(pending, object, address)?;
+            remove_subobject(pending, object, address)?;
         }
         Entity::Object(object) => pending.drop_object(object.id),
         Entity::RowType(_) => {}
@@ -340,7 +349,7 @@ fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) 
 
 /// Removes an attribute of a composite type, a constraint of a domain, or an operator. A removed operator is also
 /// cleared from the COMMUTATOR and NEGATOR of other operators.
-fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
+fn remove_subobject(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let is_linked = |other: &&Object| {
         let says = |name: &String| other.statements.iter().any(|text| text.contains(name));

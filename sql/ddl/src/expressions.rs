@@ -75,7 +75,7 @@ impl Dependents {
         }
         pending.put_objects(rewritten);
         for old in self.tables.iter().filter_map(|id| catalog.by_id(*id)) {
-            let new = followed(old, names)?;
+            let new = rebind_expressions(old, names)?;
             if new != **old {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
@@ -104,7 +104,7 @@ impl Dependents {
     }
 }
 
-fn followed(table: &TableDescriptor, [old, new]: [&AnalyzerCatalog; 2]) -> SqlResult<TableDescriptor> {
+fn rebind_expressions(table: &TableDescriptor, [old, new]: [&AnalyzerCatalog; 2]) -> SqlResult<TableDescriptor> {
     let mut followed = table.clone();
     for (kind, text) in followed.texts_mut() {
         *text = old.bind_text(Some(table.id), (kind, text), &SessionSnapshot::without_path(), new)?;
@@ -154,6 +154,6 @@ pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize)
         }
     }
     table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);
-    crate::index::expression_index::retype(catalog, table)?;
-    crate::index::index_classes::check_retyped(catalog, table, at)
+    crate::index::expression_index::update_key_types(catalog, table)?;
+    crate::index::index_classes::recheck_after_type_change(catalog, table, at)
 }

@@ -76,11 +76,11 @@ pub struct PendingDdl {
     /// must be deleted.
     pub discarded_indexes: Vec<(u32, u32)>,
     /// For each new index of an existing table, by (table id, index id): the timestamp from which it is complete.
-    indexed: BTreeMap<(u32, u32), Timestamp>,
+    index_ready_ts: BTreeMap<(u32, u32), Timestamp>,
     /// The number of write batches to each table that this transaction has created or rewritten, by storage id (key
     /// prefix). ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
-    fills: BTreeMap<u32, u64>,
-    created: Vec<u32>,
+    write_batch_counts: BTreeMap<u32, u64>,
+    created_tables: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
 }
@@ -100,9 +100,9 @@ impl PendingDdl {
             copied: Vec::new(),
             unpublished_indexes: Vec::new(),
             discarded_indexes: Vec::new(),
-            indexed: BTreeMap::new(),
-            fills: BTreeMap::new(),
-            created: Vec::new(),
+            index_ready_ts: BTreeMap::new(),
+            write_batch_counts: BTreeMap::new(),
+            created_tables: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),
         }
@@ -116,27 +116,27 @@ impl PendingDdl {
         self.changes.rebase(base);
         let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
-        self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
+        self.index_ready_ts.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
     /// Merges in the per-table write counts (`fills`) of `other`, keeping the higher count. This is needed because a
     /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
-        for (storage_id, count) in &other.fills {
-            let fills = self.fills.entry(*storage_id).or_default();
+        for (storage_id, count) in &other.write_batch_counts {
+            let fills = self.write_batch_counts.entry(*storage_id).or_default();
             *fills = (*fills).max(*count);
         }
     }
 
     /// Adds a new table.
     pub fn create(&mut self, table: Table) {
-        self.created.push(table.id);
+        self.created_tables.push(table.id);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
     /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit.
     pub fn put(&mut self, table: Table) {
-        self.expect(table.id);
+        self.record_base_descriptor(table.id);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
@@ -150,7 +150,7 @@ impl PendingDdl {
     /// Replaces a table's descriptor with one that has a new storage id (key prefix). Marks the rows under the previous
     /// storage id `old` for deletion.
     pub fn replace_storage(&mut self, old: u32, table: Table) {
-        self.discard(old);
+        self.discard_storage(old);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
@@ -159,7 +159,7 @@ impl PendingDdl {
     pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
         let id = (table.id, index);
         self.put(table);
-        self.indexed.insert(id, at);
+        self.index_ready_ts.insert(id, at);
         Arc::make_mut(&mut self.catalog).index_from(id, at);
     }
     /// Schedules the entries of a dropped index for deletion. `index` is (the table's storage id, the index id).
@@ -171,21 +171,21 @@ impl PendingDdl {
     }
     /// Drops a table with its owned sequences, triggers, rules and comments.
     pub fn drop(&mut self, table: &Table) {
-        self.expect(table.id);
+        self.record_base_descriptor(table.id);
         Arc::make_mut(&mut self.catalog).remove(table.id);
         self.changes.put.retain(|earlier| earlier.id != table.id);
-        if !self.created.contains(&table.id) {
+        if !self.created_tables.contains(&table.id) {
             self.changes.dropped.push(Arc::clone(table));
         }
-        self.discard(table.storage_id);
+        self.discard_storage(table.storage_id);
         for sequence in self.owned_sequences(table.id) {
             self.drop_sequence(&sequence);
         }
-        self.drop_parts(table.id);
+        self.drop_attached_objects(table.id);
     }
 
     /// Drops the triggers, rules and comments of a table or a sequence.
-    fn drop_parts(&mut self, relation: u32) {
+    fn drop_attached_objects(&mut self, relation: u32) {
         let parts = self.catalog.users_of(relation).filter(|object| object.goes_with(relation));
         Vec::from_iter(parts.map(|object| object.id)).into_iter().for_each(|object| self.drop_object(object));
     }
@@ -210,7 +210,7 @@ impl PendingDdl {
         Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
         self.changes.put_sequences.retain(|candidate| candidate.id != sequence.id);
         self.changes.ended_values.push(sequence.value_id);
-        self.drop_parts(sequence.id);
+        self.drop_attached_objects(sequence.id);
         if !self.created_sequences.contains(&sequence.id) {
             self.changes.dropped_sequences.push(sequence.id);
         }
@@ -273,15 +273,15 @@ impl PendingDdl {
         self.catalog.sequences().filter(owned).cloned().collect()
     }
     /// Records a table's descriptor at its first change, so that the commit can detect and merge a concurrent change.
-    fn expect(&mut self, table: u32) {
-        if let (Some(descriptor), false) = (self.catalog.by_id(table), self.created.contains(&table))
+    fn record_base_descriptor(&mut self, table: u32) {
+        if let (Some(descriptor), false) = (self.catalog.by_id(table), self.created_tables.contains(&table))
             && let Entry::Vacant(expected) = self.changes.expected.entry(table)
         {
             expected.insert(descriptor.version);
             self.changes.base_tables.insert(table, Arc::clone(descriptor));
         }
     }
-    fn discard(&mut self, storage_id: u32) {
+    fn discard_storage(&mut self, storage_id: u32) {
         if self.unpublished.contains(&storage_id) {
             self.unpublished.retain(|candidate| *candidate != storage_id);
             self.discarded.push(storage_id);

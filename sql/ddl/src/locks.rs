@@ -19,27 +19,27 @@ use crate::table::{alter, alter_table};
 
 /// Returns the ids of the tables and sequences to lock, with their modes, in statement order.
 pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut locks = Locks { catalog, found: Vec::new() };
+    let mut locks = LockCollector { catalog, locks: Vec::new() };
     match statement {
-        Ddl::CreateTable(create) => locks.create_table(create),
+        Ddl::CreateTable(create) => locks.lock_for_create_table(create),
         Ddl::CreateIndex(create) => {
             let mode = if create.concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
             locks.lock_by_name(&create.table, mode);
         }
         Ddl::Truncate(truncate) => {
-            truncate.tables.iter().for_each(|target| locks.truncate(target, truncate.cascade));
+            truncate.tables.iter().for_each(|target| locks.lock_for_truncate(target, truncate.cascade));
             for sequence in catalog.sequences().filter(|_| truncate.restart_identity) {
-                if sequence.owner.is_some_and(|owner| locks.found.contains(&(owner.table, Mode::AccessExclusive))) {
-                    locks.sequence(sequence, Mode::AccessExclusive);
+                if sequence.owner.is_some_and(|owner| locks.locks.contains(&(owner.table, Mode::AccessExclusive))) {
+                    locks.lock_sequence(sequence, Mode::AccessExclusive);
                 }
             }
         }
-        Ddl::AlterTable(alter) => locks.alter(alter),
-        Ddl::AlterSequence(alter) => locks.named_sequence(&alter.name, Mode::ShareRowExclusive),
+        Ddl::AlterTable(alter) => locks.lock_for_alter(alter),
+        Ddl::AlterSequence(alter) => locks.lock_sequence_by_name(&alter.name, Mode::ShareRowExclusive),
         Ddl::RebuildKeys(name) => _ = locks.lock_by_name(name, Mode::AccessExclusive),
         Ddl::CreateSequence(_) => {}
     }
-    locks.found
+    locks.locks
 }
 
 /// Returns the id of the statement's table if it can be rewritten online, while other sessions write to it. That
@@ -69,9 +69,9 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
 
 /// Returns the table locks that a DROP needs: one on each table that it drops or changes.
 pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut locks = Locks { catalog, found: Vec::new() };
-    locks.dropped(request);
-    locks.found
+    let mut locks = LockCollector { catalog, locks: Vec::new() };
+    locks.lock_for_drop(request);
+    locks.locks
 }
 
 /// Returns the table locks for DDL on a type, a view or a trigger. The lock of CREATE TRIGGER blocks writers.
@@ -94,15 +94,15 @@ pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     members.map(|member| (member.id, Mode::ShareRowExclusive)).collect()
 }
 
-struct Locks<'a> {
+struct LockCollector<'a> {
     catalog: &'a CatalogSnapshot,
-    found: Vec<(u32, Mode)>,
+    locks: Vec<(u32, Mode)>,
 }
 
-impl<'a> Locks<'a> {
+impl<'a> LockCollector<'a> {
     fn add(&mut self, table: u32, mode: Mode) {
-        if !self.found.contains(&(table, mode)) {
-            self.found.push((table, mode));
+        if !self.locks.contains(&(table, mode)) {
+            self.locks.push((table, mode));
         }
     }
 
@@ -117,33 +117,33 @@ impl<'a> Locks<'a> {
     }
 
     /// Locks a sequence, unless it is temporary and so private to the session.
-    fn sequence(&mut self, sequence: &Sequence, mode: Mode) {
+    fn lock_sequence(&mut self, sequence: &Sequence, mode: Mode) {
         if !sequence.schema.starts_with(TEMPORARY) {
             self.add(sequence.id, mode);
         }
     }
 
-    fn named_sequence(&mut self, name: &RelationName, mode: Mode) {
+    fn lock_sequence_by_name(&mut self, name: &RelationName, mode: Mode) {
         if let Ok(sequence) = self.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
-            self.sequence(sequence, mode);
+            self.lock_sequence(sequence, mode);
         }
     }
 
     /// Locks a parent table that gains or loses a partition or an inheritance child.
-    fn parent(&mut self, table: &TableDescriptor) {
+    fn lock_parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
-        self.around_parent(table);
+        self.lock_for_new_partition(table);
     }
 
     /// Locks the other tables that a new partition of `table` affects: the default partition, and the tables that the
     /// foreign keys of `table` reference.
-    fn around_parent(&mut self, table: &TableDescriptor) {
-        self.defaults(table);
+    fn lock_for_new_partition(&mut self, table: &TableDescriptor) {
+        self.lock_default_partition(table);
         table.foreign_keys.iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
     }
 
     /// Locks the default partition of `table`, including any subpartitions.
-    fn defaults(&mut self, table: &TableDescriptor) {
+    fn lock_default_partition(&mut self, table: &TableDescriptor) {
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
         children
             .filter(|child| partition::is_default(child))
@@ -154,26 +154,26 @@ impl<'a> Locks<'a> {
         self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
     }
 
-    fn create_table(&mut self, create: &CreateTable) {
+    fn lock_for_create_table(&mut self, create: &CreateTable) {
         let catalog = self.catalog;
         for parent in create.parents.iter().filter_map(|name| catalog.relation(name).ok()) {
             match parent.family.partitioned_by {
-                Some(_) => self.parent(parent),
+                Some(_) => self.lock_parent(parent),
                 None => self.add(parent.id, Mode::ShareUpdateExclusive),
             }
         }
-        self.referenced(&create.constraints);
+        self.lock_referenced_tables(&create.constraints);
     }
 
     /// Locks the tables that new foreign keys reference.
-    fn referenced(&mut self, constraints: &[Constraint]) {
+    fn lock_referenced_tables(&mut self, constraints: &[Constraint]) {
         for key in constraints.iter().filter_map(Constraint::foreign_key) {
             self.lock_by_name(&key.parent, Mode::ShareRowExclusive);
         }
     }
 
     /// Locks the tables that a DROP affects. The named ones come first, so that they are locked in statement order.
-    fn dropped(&mut self, request: &Request) {
+    fn lock_for_drop(&mut self, request: &Request) {
         let catalog = self.catalog;
         let Ok(closure) = DropClosure::of(catalog, &request.named) else { return };
         for address in request.named.iter().copied().chain(closure.addresses().rev()) {
@@ -183,19 +183,19 @@ impl<'a> Locks<'a> {
                 Entity::Table(table) => {
                     for parent in table.family.parents.iter().filter_map(|id| catalog.by_id(*id)) {
                         self.add(parent.id, Mode::AccessExclusive);
-                        self.defaults(parent);
+                        self.lock_default_partition(parent);
                     }
                 }
                 // Foreign keys refer to columns by position, so dropping a column also changes the referencing tables.
                 Entity::Column(table, _) => {
-                    self.children(table);
-                    self.row_type_users(table.id);
+                    self.lock_referencing_tables(table);
+                    self.lock_row_type_users(table.id);
                 }
                 Entity::Constraint(table, name) => {
                     let keys = table.foreign_keys.iter().filter(|key| key.name == name);
                     keys.for_each(|key| self.lock_with_partitions(key.parent, Mode::AccessExclusive));
                 }
-                Entity::Sequence(sequence) => self.sequence(sequence, Mode::AccessExclusive),
+                Entity::Sequence(sequence) => self.lock_sequence(sequence, Mode::AccessExclusive),
                 Entity::Object(view) if view.kind == ObjectKind::View => self.add(view.id, Mode::AccessExclusive),
                 Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
                     object
@@ -209,7 +209,7 @@ impl<'a> Locks<'a> {
     }
 
     /// Locks the tables that store values of the row type of a table or of its descendants.
-    fn row_type_users(&mut self, table: u32) {
+    fn lock_row_type_users(&mut self, table: u32) {
         let catalog = self.catalog;
         for member in catalog.descendants(table) {
             crate::object::domain::columns(catalog, member.id)
@@ -217,11 +217,11 @@ impl<'a> Locks<'a> {
         }
     }
 
-    fn children(&mut self, table: &TableDescriptor) {
+    fn lock_referencing_tables(&mut self, table: &TableDescriptor) {
         table.family.referrers.iter().for_each(|child| self.add(*child, Mode::AccessExclusive));
     }
 
-    fn truncate(&mut self, target: &TableTarget, cascade: bool) {
+    fn lock_for_truncate(&mut self, target: &TableTarget, cascade: bool) {
         let Ok(table) = self.catalog.relation(&target.name) else { return };
         let mut reached = if target.only { vec![table] } else { self.catalog.visible_descendants(table.id) };
         reached.iter().for_each(|member| self.add(member.id, Mode::AccessExclusive));
@@ -237,26 +237,26 @@ impl<'a> Locks<'a> {
         }
     }
 
-    fn alter(&mut self, alter: &AlterTable) {
+    fn lock_for_alter(&mut self, alter: &AlterTable) {
         let Some(table) = alter_table::table(self.catalog, alter) else {
-            return self.named_sequence(&alter.name, Mode::AccessExclusive);
+            return self.lock_sequence_by_name(&alter.name, Mode::AccessExclusive);
         };
         // Lock the table in the strongest mode that any subcommand needs. Upgrading the lock later could deadlock.
-        let mode = |action| alter_mode(action, table.name != alter.name.name);
+        let mode = |action| alter_lock_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
         let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
         of_children.into_iter().for_each(|mode| self.lock_with_descendants(table.id, mode));
         let reshapes =
             |action: &AlterAction| matches!(action, AlterAction::AddColumn { .. } | AlterAction::DropColumn { .. });
         if alter.actions.iter().any(reshapes) {
-            self.row_type_users(table.id);
+            self.lock_row_type_users(table.id);
         }
         for action in &alter.actions {
-            self.referenced(action.constraints());
+            self.lock_referenced_tables(action.constraints());
             // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
             // to columns by position, so lock the referencing tables too.
             if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
-                self.children(table);
+                self.lock_referencing_tables(table);
             }
             match action {
                 AlterAction::ValidateConstraint(name) => {
@@ -264,7 +264,7 @@ impl<'a> Locks<'a> {
                     key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
                 }
                 AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
-                    alter::dropped_by(table, action).iter().for_each(|request| self.dropped(request))
+                    alter::dropped_by(table, action).iter().for_each(|request| self.lock_for_drop(request))
                 }
                 AlterAction::AttachIndex(other) => {
                     // The descriptors of the partition and of all tables above it may change.
@@ -282,11 +282,11 @@ impl<'a> Locks<'a> {
                     };
                     let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
                     if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
-                        self.sequence(sequence, mode);
+                        self.lock_sequence(sequence, mode);
                     }
                 }
                 AlterAction::Attach(partition, _) => {
-                    self.around_parent(table);
+                    self.lock_for_new_partition(table);
                     self.lock_by_name(partition, Mode::AccessExclusive);
                     let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
                     Vec::from_iter(referrers.copied())
@@ -299,13 +299,13 @@ impl<'a> Locks<'a> {
                 }
                 AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
                     self.lock_by_name(partition, Mode::AccessExclusive);
-                    self.defaults(table);
+                    self.lock_default_partition(table);
                 }
                 AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
                     self.add(parent.id, Mode::ShareUpdateExclusive)
                 }
                 _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
-                    self.parent(table);
+                    self.lock_parent(table);
                     self.lock_with_descendants(other.id, Mode::AccessExclusive);
                 }
                 _ => {}
@@ -316,7 +316,7 @@ impl<'a> Locks<'a> {
 
 /// Returns the table lock mode that an ALTER subcommand needs, if any. `of_index` is true if the statement names an
 /// index of the table rather than the table.
-fn alter_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
+fn alter_lock_mode(action: &AlterAction, of_index: bool) -> Option<Mode> {
     Some(match action {
         AlterAction::AttachIndex(_) => return None,
         _ if of_index => Mode::ShareUpdateExclusive,

@@ -70,14 +70,14 @@ impl DdlSavepoint {
     ) -> SqlResult<(Option<PendingDdl>, Vec<StorageMove>)> {
         let (Some(saved), Some(now)) = (&self.pending, now) else { return Ok((None, Vec::new())) };
         let mut restored = PendingDdl::clone(saved);
-        restored.fills = now.fills.clone();
+        restored.write_batch_counts = now.write_batch_counts.clone();
         let mut moves = Vec::new();
-        for from in saved.filled_since(now) {
+        for from in saved.storage_written_since(now) {
             let to = gateway.new_ids(1).await?;
             gateway.note_garbage(garbage::Garbage::Storage(to)).await?;
             moves.push((from, to));
             if let Some(snapshot) = &self.snapshot
-                && let Err(error) = copy(gateway, snapshot, (from, to)).await
+                && let Err(error) = copy_table_storage(gateway, snapshot, (from, to)).await
             {
                 gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
                 return Err(error);
@@ -89,7 +89,7 @@ impl DdlSavepoint {
 }
 
 /// Returns `key` with the table key prefix `from` replaced by `to`; `None` if `key` does not have the prefix `from`.
-fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
+fn replace_key_prefix(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
     let (keyspace, storage_id, index, rest) = split_prefix(key)?;
     if (keyspace, storage_id) != (SQL_KEYSPACE, from) {
         return None;
@@ -100,7 +100,7 @@ fn moved(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
 }
 
 /// Copies a table's rows and index entries, as `snapshot` sees them, to a new key prefix (storage id).
-async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
+async fn copy_table_storage(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<()> {
     let mut scan = snapshot.scan(ScanOptions { range: store::rows_of(way.0), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         if page.rows.is_empty() {
@@ -108,7 +108,8 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: StorageMove) -> SqlResult<
         }
         let txn = gateway.client().begin().await?;
         for (key, value) in page.rows {
-            let key = moved(&key, way).ok_or_else(|| SqlError::internal("a scan gave a key of another table"))?;
+            let key = replace_key_prefix(&key, way)
+                .ok_or_else(|| SqlError::internal("a scan gave a key of another table"))?;
             txn.put(key, value)?;
         }
         txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await?;
@@ -120,13 +121,13 @@ impl PendingDdl {
     /// Counts a batch of writes to a table that this transaction has created or rewritten. ROLLBACK TO uses the counts
     /// to tell which of these tables were written since the savepoint.
     pub fn fill(&mut self, storage_id: u32) {
-        *self.fills.entry(storage_id).or_default() += 1;
+        *self.write_batch_counts.entry(storage_id).or_default() += 1;
     }
 
     /// Returns the storage ids (key prefixes) of the uncommitted tables that were written since the savepoint state
     /// `self`. `later` is the transaction's current state.
-    fn filled_since(&self, later: &PendingDdl) -> Vec<u32> {
-        let filled = |id: &u32| self.fills.get(id) != later.fills.get(id);
+    fn storage_written_since(&self, later: &PendingDdl) -> Vec<u32> {
+        let filled = |id: &u32| self.write_batch_counts.get(id) != later.write_batch_counts.get(id);
         self.unpublished.iter().copied().filter(filled).collect()
     }
 
@@ -171,9 +172,9 @@ mod tests {
         let mut saved = pending(&[100, 101]);
         saved.fill(100);
         let mut now = saved.clone();
-        assert!(saved.filled_since(&now).is_empty());
+        assert!(saved.storage_written_since(&now).is_empty());
         now.fill(101);
-        assert_eq!(saved.filled_since(&now), [101]);
+        assert_eq!(saved.storage_written_since(&now), [101]);
         let mut restored = saved.clone();
         restored.move_storage(101, 102);
         assert_eq!(
@@ -204,8 +205,8 @@ mod tests {
     #[test]
     fn keys_move_with_their_table() {
         let key = |storage_id| [&index_prefix(SQL_KEYSPACE, storage_id, 3)[..], b"rest"].concat();
-        assert_eq!(moved(&key(7), (7, 8)).as_deref(), Some(&key(8)[..]));
-        assert_eq!(moved(&key(6), (7, 8)), None);
-        assert_eq!(moved(b"short", (7, 8)), None);
+        assert_eq!(replace_key_prefix(&key(7), (7, 8)).as_deref(), Some(&key(8)[..]));
+        assert_eq!(replace_key_prefix(&key(6), (7, 8)), None);
+        assert_eq!(replace_key_prefix(b"short", (7, 8)), None);
     }
 }

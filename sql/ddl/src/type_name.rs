@@ -18,7 +18,7 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
     let (oid, type_mod) = match type_name {
         TypeName::Resolved(oid, type_mod) => (*oid, *type_mod),
         TypeName::Named { name, modifiers, is_array } => {
-            if let Some(pg_type) = built_in(name, catalog).filter(|_| modifiers.is_empty() && !is_array) {
+            if let Some(pg_type) = resolve_builtin(name, catalog).filter(|_| modifiers.is_empty() && !is_array) {
                 return Ok(pg_type.plain());
             }
             let modifiers = if modifiers.is_empty() { String::new() } else { format!("({})", modifiers.join(", ")) };
@@ -58,7 +58,7 @@ pub fn of(column_type: ColumnType) -> TypeName {
 }
 
 /// Fast path: resolves a common built-in type, if no user type can shadow it.
-fn built_in(name: &RelationName, catalog: &CatalogSnapshot) -> Option<PgType> {
+fn resolve_builtin(name: &RelationName, catalog: &CatalogSnapshot) -> Option<PgType> {
     let comes_first = name.schema.as_ref().map_or(catalog.searched().builtins_at == 0, |schema| schema == PG_CATALOG);
     TYPES.iter().find(|row| comes_first && row.name == name.name).map(|row| row.pg_type)
 }

@@ -19,21 +19,21 @@ use crate::{execution::Execution, hash_table::KeySet};
 /// checked against these keys, so a conflict with a key beyond the limit goes unnoticed.
 const MAX_SIMILAR_KEYS: usize = 1024;
 
-type Key<'a> = (&'a SortOrder, &'a Value);
-type OwnedKey = Vec<(SortOrder, Value)>;
+type SortValue<'a> = (&'a SortOrder, &'a Value);
+type OwnedSortKey = Vec<(SortOrder, Value)>;
 
 /// Tracks the sort or group keys that contain records, to detect two keys that PostgreSQL would fail to compare.
 #[derive(Default)]
-pub(crate) struct IncomparableKeys(Option<Box<RowKeys>>);
+pub(crate) struct IncomparableKeys(Option<Box<RecordKeyChecker>>);
 
-struct RowKeys {
+struct RecordKeyChecker {
     /// For each sort key with a field whose type has no order (such as `json`): the key's encoding up to that field. If
     /// the same prefix occurs twice, PostgreSQL would have to compare that field, which is an error.
-    unordered: KeySet,
+    unorderable_prefixes: KeySet,
     shapes: RowShapes,
     /// The first keys seen, each with the id of its sort. They are kept in case a later record has different field
     /// types, and must be checked against them. `None` once that has happened.
-    similar: Option<Vec<(usize, OwnedKey)>>,
+    first_keys: Option<Vec<(usize, OwnedSortKey)>>,
     /// For each record field of each key: the key's encoding up to that field, followed by the field's type OID. The
     /// same prefix with two different types is an error. Empty while all records have the same field types.
     typed_prefixes: KeySet,
@@ -54,45 +54,45 @@ impl IncomparableKeys {
     pub fn check<'a>(
         &mut self,
         sort: usize,
-        key: impl Iterator<Item = Key<'a>> + Clone,
+        key: impl Iterator<Item = SortValue<'a>> + Clone,
         execution: &Execution,
     ) -> SqlResult<()> {
         if !key.clone().any(|(order, value)| order.has_anonymous_rows || matches!(value, Value::Record(_))) {
             return Ok(());
         }
-        let keys = self.0.get_or_insert_with(|| RowKeys::new(execution));
+        let keys = self.0.get_or_insert_with(|| RecordKeyChecker::new(execution));
         let key = Vec::from_iter(key);
         keys.check_types(sort, &key, execution)?;
         keys.check_order(sort, &key, execution)
     }
 }
 
-impl RowKeys {
+impl RecordKeyChecker {
     fn new(execution: &Execution) -> Box<Self> {
-        Box::new(RowKeys {
-            unordered: KeySet::new(&execution.state.spill),
+        Box::new(RecordKeyChecker {
+            unorderable_prefixes: KeySet::new(&execution.state.spill),
             shapes: RowShapes::default(),
-            similar: Some(Vec::new()),
+            first_keys: Some(Vec::new()),
             typed_prefixes: KeySet::new(&execution.state.spill),
             field_types: BTreeSet::new(),
         })
     }
 
-    fn check_order(&mut self, sort: usize, key: &[Key], execution: &Execution) -> SqlResult<()> {
+    fn check_order(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let mut parts = key.iter().enumerate();
         let found = parts.find_map(|(at, (order, value))| Some((at, order, eval::incomparable_field(value)?)));
         let Some((at, order, (type_oid, start))) = found else { return Ok(()) };
         let mut prefix = sort.to_le_bytes().to_vec();
         key[..at].iter().try_for_each(|(order, value)| order.encode(value, execution.runtime, &mut prefix))?;
         order.encode(&start, execution.runtime, &mut prefix)?;
-        if self.unordered.insert(&prefix)? { Ok(()) } else { Err(eval::no_comparison(type_oid).into()) }
+        if self.unorderable_prefixes.insert(&prefix)? { Ok(()) } else { Err(eval::no_comparison(type_oid).into()) }
     }
 
-    fn check_types(&mut self, sort: usize, key: &[Key], execution: &Execution) -> SqlResult<()> {
+    fn check_types(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let Some(last) = key.iter().rposition(|(order, _)| order.has_anonymous_rows) else { return Ok(()) };
         let key = &key[..=last];
         let mut rows = (0..).zip(key).filter(|(_, (order, _))| order.has_anonymous_rows);
-        if let Some(similar) = &mut self.similar
+        if let Some(similar) = &mut self.first_keys
             && rows.all(|(place, (_, value))| self.shapes.agrees(place, value))
         {
             if similar.len() < MAX_SIMILAR_KEYS {
@@ -100,13 +100,13 @@ impl RowKeys {
             }
             return Ok(());
         }
-        for (sort, key) in self.similar.take().unwrap_or_default() {
+        for (sort, key) in self.first_keys.take().unwrap_or_default() {
             self.add_prefixes(sort, &Vec::from_iter(key.iter().map(|(order, value)| (order, value))), execution)?;
         }
         self.add_prefixes(sort, key, execution)
     }
 
-    fn add_prefixes(&mut self, sort: usize, key: &[Key], execution: &Execution) -> SqlResult<()> {
+    fn add_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let (mut bytes, mut fields) = (sort.to_le_bytes().to_vec(), Vec::new());
         execution.runtime.activate();
         for (order, value) in key {

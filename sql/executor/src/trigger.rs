@@ -36,7 +36,7 @@ pub struct TriggerQueue {
     slots: Vec<QueuedTrigger>,
     /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in `rounds`).
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
-    rounds: Vec<StatementTriggerScope>,
+    statement_scopes: Vec<StatementTriggerScope>,
     /// For each relation and operation, the index of the entry in `rounds` whose transition tables currently collect
     /// the written rows.
     open_rounds: BTreeMap<(u32, i16), usize>,
@@ -45,9 +45,9 @@ pub struct TriggerQueue {
 /// A trigger that has events in the queue.
 struct QueuedTrigger {
     trigger: Trigger,
-    round: Option<usize>,
+    statement_scope: Option<usize>,
     /// The number of the trigger's events still queued. A statement trigger fires only for its last event.
-    queued: u64,
+    event_count: u64,
 }
 
 /// The writes that share one firing of the statement-level triggers. They all perform the same operation (such as
@@ -60,27 +60,36 @@ struct StatementTriggerScope {
 impl TriggerQueue {
     pub(crate) fn new(spill: &SpillSpace) -> Self {
         let (slots, slot_numbers, rounds, open_rounds) = Default::default();
-        TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
+        TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, statement_scopes: rounds, open_rounds }
     }
 
     /// Registers the start of a write to a relation. Returns whether the caller must fire the BEFORE STATEMENT
     /// triggers. It need not if another write with the same operation and relation has already fired them.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
-        let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
-            == self.rounds.len();
+        let is_first =
+            *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.statement_scopes.len())
+                == self.statement_scopes.len();
         if is_first {
             let tables = triggers
                 .transition_tables
                 .map(|is_wanted| is_wanted.then(|| Arc::new(Mutex::new(RowStore::new(spill)))));
-            self.rounds.push(StatementTriggerScope { tables });
+            self.statement_scopes.push(StatementTriggerScope { tables });
         }
         is_first
     }
 
     /// Adds a row to OLD TABLE (side 0) or NEW TABLE (side 1).
-    pub(crate) fn capture(&self, relation: u32, operation: Operation, side: usize, row: &[Value]) -> SqlResult<()> {
+    pub(crate) fn capture_transition_row(
+        &self,
+        relation: u32,
+        operation: Operation,
+        side: usize,
+        row: &[Value],
+    ) -> SqlResult<()> {
         let round = self.open_rounds.get(&(relation, operation as i16));
-        round.and_then(|round| self.rounds[*round].tables[side].as_ref()).map_or(Ok(()), |table| table.lock().push(row))
+        round
+            .and_then(|round| self.statement_scopes[*round].tables[side].as_ref())
+            .map_or(Ok(()), |table| table.lock().push(row))
     }
 
     /// Queues a call of an AFTER trigger with the OLD and NEW `rows`. The caller has already tested its WHEN condition.
@@ -89,10 +98,10 @@ impl TriggerQueue {
         let relation = trigger.relation();
         let round = self.open_rounds.get(&(relation, operation as i16)).copied();
         let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
-            self.slots.push(QueuedTrigger { trigger: trigger.clone(), round, queued: 0 });
+            self.slots.push(QueuedTrigger { trigger: trigger.clone(), statement_scope: round, event_count: 0 });
             self.slots.len() as u32 - 1
         });
-        self.slots[slot as usize].queued += 1;
+        self.slots[slot as usize].event_count += 1;
         let deferral = match trigger.deferrable() {
             None => Deferral::Never,
             Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
@@ -114,7 +123,7 @@ impl TriggerQueue {
         let EventKind::Trigger(TriggerEvent { slot, old, new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
-        let QueuedTrigger { trigger, round, queued } = &mut self.slots[slot as usize];
+        let QueuedTrigger { trigger, statement_scope: round, event_count: queued } = &mut self.slots[slot as usize];
         *queued -= 1;
         if trigger.timing() == Timing::AfterStatement && *queued > 0 {
             return Ok(());
@@ -122,8 +131,10 @@ impl TriggerQueue {
         let mut tables = [None, None];
         if let Some(round) = round.filter(|_| trigger.transition_tables().contains(&true)) {
             self.open_rounds.retain(|_, open| *open != round);
-            tables =
-                self.rounds[round].tables.clone().map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
+            tables = self.statement_scopes[round]
+                .tables
+                .clone()
+                .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }
         trigger.call(old, new, &tables, runtime)?;
         Ok(())

@@ -61,8 +61,8 @@ const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
 /// The registry of the sessions on one gateway (the SQL layer of a node), by process id.
 #[derive(Debug, Default)]
 pub struct Backends {
-    next: AtomicU32,
-    all: Mutex<BTreeMap<u32, Arc<Backend>>>,
+    next_pid: AtomicU32,
+    by_pid: Mutex<BTreeMap<u32, Arc<Backend>>>,
     /// The ids of this node's latest ended transactions that had one, each with whether it committed. Oldest first.
     pub outcomes: Mutex<std::collections::VecDeque<(u64, bool)>>,
 }
@@ -92,8 +92,8 @@ pub struct Backend {
     /// The LISTEN and NOTIFY actions of the open transaction, which take effect at commit.
     pub pending: Mutex<PendingNotifications>,
     /// The NOTIFY messages queued for the client, and the signal that wakes the session to send them.
-    inbox: (Mutex<Inbox>, Notify),
-    secret: OnceLock<Bytes>,
+    inbox: (Mutex<NotificationQueue>, Notify),
+    cancel_key: OnceLock<Bytes>,
     notices: Mutex<Vec<SqlError>>,
     activity: Mutex<Activity>,
 }
@@ -118,8 +118,8 @@ impl std::fmt::Debug for ExportedSnapshot {
 
 /// Notifications that have not been sent to the client yet.
 #[derive(Debug, Default)]
-struct Inbox {
-    waiting: Vec<Notification>,
+struct NotificationQueue {
+    notifications: Vec<Notification>,
     bytes: usize,
 }
 
@@ -139,7 +139,7 @@ struct Activity {
     progress: Option<Progress>,
     /// How long a lock wait must last to be logged (`deadlock_timeout`); `None` if `log_lock_waits` is off.
     log_lock_waits_after: Option<Duration>,
-    times: UncountedTimes,
+    pending_times: PendingSessionTimes,
     slots: SlotActivity,
 }
 
@@ -172,7 +172,7 @@ impl Drop for SlotClaim {
 
 /// The times of a session, in microseconds, that are not yet part of its database's counters.
 #[derive(Debug, Default)]
-struct UncountedTimes {
+struct PendingSessionTimes {
     /// When the times were last counted, in microseconds since 1970.
     since_us: u64,
     active_us: u64,
@@ -214,7 +214,7 @@ pub enum XidSnapshot {
 
 impl Backends {
     /// Registers a new session and assigns its process id. `store` is the id of this node's store.
-    pub(crate) fn enter(
+    pub(crate) fn register(
         &self,
         store: u64,
         (startup, role, database): (&Startup, u32, Database),
@@ -222,9 +222,9 @@ impl Backends {
         now_us: u64,
         advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
     ) -> Arc<Backend> {
-        let mut all = self.all.lock();
+        let mut all = self.by_pid.lock();
         let pid = loop {
-            let number = self.next.fetch_add(1, Ordering::Relaxed) & ((1 << NUMBER_BITS) - 1);
+            let number = self.next_pid.fetch_add(1, Ordering::Relaxed) & ((1 << NUMBER_BITS) - 1);
             let pid = ((store & STORE_MASK) as u32) << NUMBER_BITS | number;
             if pid != 0 && !all.contains_key(&pid) {
                 break pid;
@@ -247,11 +247,11 @@ impl Backends {
             noted_settings: Mutex::default(),
             pending: Mutex::default(),
             inbox: Default::default(),
-            secret: OnceLock::new(),
+            cancel_key: OnceLock::new(),
             notices: Mutex::default(),
             activity: Mutex::new(Activity {
                 state_changed_us: now_us,
-                times: UncountedTimes { since_us: now_us, ..UncountedTimes::default() },
+                pending_times: PendingSessionTimes { since_us: now_us, ..PendingSessionTimes::default() },
                 ..Activity::default()
             }),
         });
@@ -260,17 +260,17 @@ impl Backends {
     }
 
     /// Unregisters a session that has ended.
-    pub(crate) fn leave(&self, pid: u32) {
-        self.all.lock().remove(&pid);
+    pub(crate) fn unregister(&self, pid: u32) {
+        self.by_pid.lock().remove(&pid);
     }
 
     /// Adds the times that all sessions have spent until `now_us` to `counters`.
-    pub(crate) fn count_times(&self, counters: &Counters, now_us: u64) {
-        self.all.lock().values().for_each(|backend| backend.count_times(counters, now_us));
+    pub(crate) fn flush_session_times(&self, counters: &Counters, now_us: u64) {
+        self.by_pid.lock().values().for_each(|backend| backend.flush_session_times(counters, now_us));
     }
 
     pub(crate) fn list(&self) -> Vec<SessionStatus> {
-        self.all.lock().values().map(|backend| backend.status()).collect()
+        self.by_pid.lock().values().map(|backend| backend.status()).collect()
     }
 
     /// Returns the sessions that have `log_lock_waits` enabled and whose running statement began by `time_us`. Each is
@@ -281,36 +281,40 @@ impl Backends {
             let is_running = activity.state == SessionState::Active && activity.query_started_us <= time_us;
             activity.log_lock_waits_after.filter(|_| is_running)
         };
-        self.all.lock().values().filter_map(|backend| timeout(backend).map(|after| (backend.status(), after))).collect()
+        self.by_pid
+            .lock()
+            .values()
+            .filter_map(|backend| timeout(backend).map(|after| (backend.status(), after)))
+            .collect()
     }
 
     /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
-        self.all.lock().len()
+        self.by_pid.lock().len()
     }
 
     /// Returns the number of sessions for which `is_wanted` is true.
     pub fn count(&self, is_wanted: impl Fn(&Backend) -> bool) -> usize {
-        self.all.lock().values().filter(|backend| is_wanted(backend)).count()
+        self.by_pid.lock().values().filter(|backend| is_wanted(backend)).count()
     }
 
     /// Ends every session with 57P01.
     pub(crate) fn terminate_all(&self) {
-        self.all.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
+        self.by_pid.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
     }
 
     /// Terminates the sessions that hold advisory locks. Called when this node's catalog lease has expired: other nodes
     /// then treat its sessions as dead, and may take over their locks.
-    pub(crate) fn end_holders(&self) {
-        let all = self.all.lock();
+    pub(crate) fn terminate_advisory_holders(&self) {
+        let all = self.by_pid.lock();
         let holders = all.values().filter(|backend| backend.advisory.holds_any());
         holders.for_each(|backend| backend.cancel.terminate(SqlError::locks_lost()));
     }
 
     /// Cancels or terminates a session of this gateway. Returns `false` for an unknown process id or a wrong secret.
     pub fn signal(&self, signal: &SignalRequest) -> bool {
-        let Some(backend) = self.all.lock().get(&signal.pid).cloned() else { return false };
-        if !signal.secret.is_empty() && backend.secret.get() != Some(&signal.secret) {
+        let Some(backend) = self.by_pid.lock().get(&signal.pid).cloned() else { return false };
+        if !signal.secret.is_empty() && backend.cancel_key.get() != Some(&signal.secret) {
             return false;
         }
         match signal.terminate {
@@ -344,7 +348,7 @@ impl Backend {
 
     /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
     pub fn set_secret(&self, secret: Bytes) {
-        let _ = self.secret.set(secret);
+        let _ = self.cancel_key.set(secret);
     }
 
     /// Sets the name that `pg_stat_activity` shows. It does not change the session's setting.
@@ -353,37 +357,37 @@ impl Backend {
     }
 
     /// Returns a channel's name qualified with the session's database.
-    pub(crate) fn channel(&self, name: &str) -> String {
+    pub(crate) fn qualified_channel(&self, name: &str) -> String {
         database::stored(self.database.id, name)
     }
 
     /// Queues a notification for the client. Terminates the session if the queue exceeds `MAX_INBOX_BYTES`.
-    pub(crate) fn tell(&self, mut notification: Notification) {
+    pub(crate) fn queue_notification(&self, mut notification: Notification) {
         if let Some(name) = database::own(self.database.id, &notification.channel) {
             notification.channel = name.to_owned();
         }
         let mut inbox = self.inbox.0.lock();
         inbox.bytes += notification.channel.len() + notification.payload.len() + size_of::<Notification>();
         if inbox.bytes > MAX_INBOX_BYTES {
-            *inbox = Inbox::default();
+            *inbox = NotificationQueue::default();
             let message = "terminating connection because it takes no notifications";
             self.cancel.terminate(SqlError::new(SqlState::OUT_OF_MEMORY, message).fatal());
             return;
         }
-        inbox.waiting.push(notification);
+        inbox.notifications.push(notification);
         self.inbox.1.notify_one();
     }
 
     /// Waits until a NOTIFY message is queued for the client.
     pub async fn told(&self) {
-        while self.inbox.0.lock().waiting.is_empty() {
+        while self.inbox.0.lock().notifications.is_empty() {
             self.inbox.1.notified().await;
         }
     }
 
     /// Takes the queued notifications. They are sent to the client only between transactions.
     pub fn take_notifications(&self) -> Vec<Notification> {
-        std::mem::take(&mut *self.inbox.0.lock()).waiting
+        std::mem::take(&mut *self.inbox.0.lock()).notifications
     }
 
     /// Queues a notice that a function raised, for the client.
@@ -420,7 +424,7 @@ impl Backend {
         let redacted = pg::without_passwords(&query[..query.floor_char_boundary(MAX_QUERY_BYTES)]);
         activity.query.extend_from_slice(redacted.as_bytes());
         activity.query_started_us = now_us;
-        activity.go_to(SessionState::Active, now_us);
+        activity.set_state(SessionState::Active, now_us);
     }
 
     /// Returns whether the session's last statement began at or after `time_us` (microseconds since 1970).
@@ -461,15 +465,18 @@ impl Backend {
 
     /// Records that the session is idle and waits for the client.
     pub fn rests(&self, state: SessionState, now_us: u64) {
-        self.activity.lock().go_to(state, now_us);
+        self.activity.lock().set_state(state, now_us);
     }
 
     /// Adds the times that the session has spent until `now_us` to the counters of its database.
-    pub(crate) fn count_times(&self, counters: &Counters, now_us: u64) {
+    pub(crate) fn flush_session_times(&self, counters: &Counters, now_us: u64) {
         let mut activity = self.activity.lock();
         activity.add_state_time(now_us);
-        let since_us = now_us.max(activity.times.since_us);
-        let times = std::mem::replace(&mut activity.times, UncountedTimes { since_us, ..UncountedTimes::default() });
+        let since_us = now_us.max(activity.pending_times.since_us);
+        let times = std::mem::replace(
+            &mut activity.pending_times,
+            PendingSessionTimes { since_us, ..PendingSessionTimes::default() },
+        );
         let database = catalog::oids::database(self.database.id);
         counters.add(Counter::SessionMicros, database, since_us - times.since_us);
         counters.add(Counter::ActiveMicros, database, times.active_us);
@@ -628,7 +635,7 @@ impl Backend {
             state_changed_us: activity.state_changed_us,
             transaction_started_us: open.map_or(0, |open| open.started_us),
             transaction: open.map_or(0, |open| open.start_ts.0),
-            advisory_owner: self.advisory.owner().unwrap_or_default().0,
+            advisory_owner: self.advisory.helper_start_ts().unwrap_or_default().0,
             isolation: open.map_or("", |open| open.isolation.name()).to_owned(),
         }
     }
@@ -637,17 +644,17 @@ impl Backend {
 impl Activity {
     /// Adds the uncounted time of the present state to `times`. The state must then change, or `times` be counted.
     fn add_state_time(&mut self, now_us: u64) {
-        let time_us = now_us.saturating_sub(self.state_changed_us.max(self.times.since_us));
+        let time_us = now_us.saturating_sub(self.state_changed_us.max(self.pending_times.since_us));
         match self.state {
             SessionState::Idle => {}
-            SessionState::Active => self.times.active_us += time_us,
+            SessionState::Active => self.pending_times.active_us += time_us,
             SessionState::IdleInTransaction | SessionState::IdleInFailedTransaction => {
-                self.times.idle_in_transaction_us += time_us;
+                self.pending_times.idle_in_transaction_us += time_us;
             }
         }
     }
 
-    fn go_to(&mut self, state: SessionState, now_us: u64) {
+    fn set_state(&mut self, state: SessionState, now_us: u64) {
         self.add_state_time(now_us);
         self.state = state;
         self.progress = None;

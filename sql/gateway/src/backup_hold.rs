@@ -57,7 +57,7 @@ pub async fn release(client: &Client, id: u64) -> SqlResult<()> {
 
 /// Returns whether a running backup forbids deleting dropped tables and indexes. If none does, deletes the records of
 /// backups that were not renewed in time.
-pub(crate) async fn any(client: &Client) -> SqlResult<bool> {
+pub(crate) async fn is_any_active(client: &Client) -> SqlResult<bool> {
     let txn = client.begin().await?;
     let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, BACKUP_HOLDS, 0), ..Default::default() });
     while let Some(page) = scan.next_page().await? {

@@ -23,7 +23,7 @@ const MEMORY_POLL: Duration = Duration::from_millis(20);
 
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct CancelToken(Arc<Shared>);
+pub struct CancelToken(Arc<CancelState>);
 
 /// Interrupts a statement on a cancel request, at `statement_timeout`, or at the memory limit.
 #[derive(Clone)]
@@ -44,10 +44,14 @@ impl StatementGuard {
     where
         F: Future<Output = SqlResult<T>>,
     {
-        self.run_after(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
+        self.run_after_memory_wait(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
     }
 
-    fn run_after<T, F>(&self, mut wait: Option<MemoryWait>, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+    fn run_after_memory_wait<T, F>(
+        &self,
+        mut wait: Option<MemoryWait>,
+        work: F,
+    ) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,
     {
@@ -77,7 +81,7 @@ impl StatementGuard {
                 // Polled first, so that work that is ready at once never registers a waker for interrupts.
                 done = work => done,
                 error = cancel.cancelled() => Err(error),
-                () = timeout => Err(timed_out()),
+                () = timeout => Err(statement_timeout_error()),
             }
         }
     }
@@ -87,7 +91,7 @@ impl StatementGuard {
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
         let mut work = pin!(work);
         // Set up the timeout lazily: most reads from a leader on this node complete at once and need no timer.
-        let mut interrupted = pin!(async { self.run_after(None, std::future::pending()).await });
+        let mut interrupted = pin!(async { self.run_after_memory_wait(None, std::future::pending()).await });
         thread::block_on(std::future::poll_fn(|context| {
             self.cancel.check()?;
             match work.as_mut().poll(context) {
@@ -105,7 +109,7 @@ impl StatementGuard {
             return Err(SqlError::terminated());
         }
         if self.deadline.is_some_and(|deadline| self.clock.now() >= deadline) {
-            return Err(timed_out());
+            return Err(statement_timeout_error());
         }
         if thread::is_slice_over() {
             let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
@@ -119,7 +123,7 @@ impl StatementGuard {
     /// Blocks the session's thread until `wait` completes. Only a cancel request or the timeout ends it early.
     #[cold]
     fn run_blocking(&self, wait: MemoryWait) -> SqlResult<()> {
-        thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
+        thread::block_on(self.run_after_memory_wait(Some(wait), std::future::ready(Ok(()))))?
     }
 
     /// Waits until the statement's request for `more` additional bytes of memory is granted.
@@ -138,22 +142,22 @@ impl StatementGuard {
 type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
 
 /// Shows a wait in `pg_stat_activity` until it is dropped.
-struct WaitReport<'a>(&'a AtomicI32);
+struct WaitEventGuard<'a>(&'a AtomicI32);
 
-impl Drop for WaitReport<'_> {
+impl Drop for WaitEventGuard<'_> {
     fn drop(&mut self) {
         self.0.store(AdmissionWait::None.into(), Ordering::Relaxed);
     }
 }
 
-fn timed_out() -> SqlError {
+fn statement_timeout_error() -> SqlError {
     SqlError::new(SqlState::QUERY_CANCELED, "canceling statement due to statement timeout")
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    requested: AtomicBool,
-    terminated: OnceLock<SqlError>,
+struct CancelState {
+    cancel_requested: AtomicBool,
+    termination_error: OnceLock<SqlError>,
     closing: AtomicBool,
     wake: Notify,
     memory: Account,
@@ -171,19 +175,19 @@ impl CancelToken {
     pub(crate) fn admission_wait(&self) -> i32 {
         self.0.admission_wait.load(Ordering::Relaxed)
     }
-    fn report_wait(&self, wait: AdmissionWait) -> WaitReport<'_> {
+    fn report_wait(&self, wait: AdmissionWait) -> WaitEventGuard<'_> {
         self.0.admission_wait.store(wait.into(), Ordering::Relaxed);
-        WaitReport(&self.0.admission_wait)
+        WaitEventGuard(&self.0.admission_wait)
     }
     /// Asks the running statement to end with 57014. Without one it does nothing.
     pub fn cancel(&self) {
-        self.0.requested.store(true, Ordering::Release);
+        self.0.cancel_requested.store(true, Ordering::Release);
         self.0.wake.notify_waiters();
     }
     /// Asks the session to terminate with this error, and cancels its running statement.
     pub fn terminate(&self, error: SqlError) {
         // Only the first reason is kept.
-        let _ = self.0.terminated.set(error);
+        let _ = self.0.termination_error.set(error);
         self.cancel();
     }
     /// Terminates the session with 08006, because its client is gone.
@@ -192,14 +196,14 @@ impl CancelToken {
     }
     /// Clears an earlier cancel request at the start of a new statement. A termination stays in effect.
     pub fn reset(&self) {
-        self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
+        self.0.cancel_requested.store(self.0.termination_error.get().is_some(), Ordering::Release);
     }
     /// Marks the session as closing, so that no cancel request, earlier or later, interrupts its cleanup.
     pub fn begin_closing(&self) {
         self.0.closing.store(true, Ordering::Release);
     }
     fn is_requested(&self) -> bool {
-        self.0.requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
+        self.0.cancel_requested.load(Ordering::Acquire) && !self.0.closing.load(Ordering::Acquire)
     }
     /// Fails with 57014 if the statement was cancelled, or with 57P01 if the session was terminated.
     pub fn check(&self) -> SqlResult<()> {
@@ -207,7 +211,7 @@ impl CancelToken {
     }
     /// Fails with the termination error if the session has been asked to terminate.
     pub fn check_terminated(&self) -> SqlResult<()> {
-        self.0.terminated.get().cloned().map_or(Ok(()), Err)
+        self.0.termination_error.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Waits until the running statement is cancelled, and returns the error for the client.
@@ -217,11 +221,11 @@ impl CancelToken {
     }
     /// Waits until the session is asked to terminate, and returns the error for the client.
     pub async fn terminated(&self) -> SqlError {
-        self.wait_for(|| self.0.terminated.get().is_some()).await;
+        self.wait_for(|| self.0.termination_error.get().is_some()).await;
         self.error()
     }
     fn error(&self) -> SqlError {
-        self.0.terminated.get().cloned().unwrap_or_else(SqlError::canceled)
+        self.0.termination_error.get().cloned().unwrap_or_else(SqlError::canceled)
     }
     async fn wait_for(&self, happened: impl Fn() -> bool) {
         loop {

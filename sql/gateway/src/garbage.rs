@@ -51,7 +51,7 @@ pub struct GarbageQueue {
     pub unpublished: BTreeSet<Garbage>,
     /// The dropped tables and indexes, oldest first, each with the earliest time at which it may be deleted, and with a
     /// timestamp after its drop.
-    waiting: VecDeque<(kv::Instant, Timestamp, Garbage)>,
+    entries: VecDeque<(kv::Instant, Timestamp, Garbage)>,
     has_worker: bool,
 }
 
@@ -59,22 +59,22 @@ impl GarbageQueue {
     /// Queues dropped tables and indexes for deletion at the time `due`. Returns `true` if the caller must start the
     /// background task that deletes them.
     fn push(&mut self, all: Vec<Garbage>, due: kv::Instant, dropped: Timestamp) -> bool {
-        self.waiting.extend(all.into_iter().map(|garbage| (due, dropped, garbage)));
-        !self.waiting.is_empty() && !std::mem::replace(&mut self.has_worker, true)
+        self.entries.extend(all.into_iter().map(|garbage| (due, dropped, garbage)));
+        !self.entries.is_empty() && !std::mem::replace(&mut self.has_worker, true)
     }
 
     /// Returns when the next deletion is due. `None` means that the queue is empty and the background task must exit.
     fn next_due(&mut self) -> Option<kv::Instant> {
-        self.has_worker = !self.waiting.is_empty();
-        self.waiting.front().map(|(due, ..)| *due)
+        self.has_worker = !self.entries.is_empty();
+        self.entries.front().map(|(due, ..)| *due)
     }
 
     /// Removes and returns the next batch of dropped tables and indexes whose deletion is due at `now`, with a
     /// timestamp after their drops.
-    fn take(&mut self, now: kv::Instant) -> (Vec<Garbage>, Timestamp) {
-        let count = self.waiting.iter().take(BATCH_MAX).take_while(|(due, ..)| *due <= now).count();
-        let dropped = self.waiting.iter().take(count).map(|(_, dropped, _)| *dropped).max();
-        (self.waiting.drain(..count).map(|(.., garbage)| garbage).collect(), dropped.unwrap_or(Timestamp::ZERO))
+    fn take_due(&mut self, now: kv::Instant) -> (Vec<Garbage>, Timestamp) {
+        let count = self.entries.iter().take(BATCH_MAX).take_while(|(due, ..)| *due <= now).count();
+        let dropped = self.entries.iter().take(count).map(|(_, dropped, _)| *dropped).max();
+        (self.entries.drain(..count).map(|(.., garbage)| garbage).collect(), dropped.unwrap_or(Timestamp::ZERO))
     }
 }
 
@@ -83,7 +83,7 @@ type DeadGateways = (BTreeSet<u64>, Timestamp);
 
 /// Returns whether no backup and no service safe point needs the data of tables that were dropped up to `dropped`.
 async fn may_delete(client: &kv::Client, dropped: Timestamp) -> SqlResult<bool> {
-    Ok(!hold::any(client).await? && client.may_delete_dropped(dropped).await?)
+    Ok(!hold::is_any_active(client).await? && client.may_delete_dropped(dropped).await?)
 }
 
 /// Queues dropped tables and indexes for deletion. Deletes all queued ones, unless another task already does.
@@ -115,7 +115,7 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
     while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
         let until = (due + BATCH_WINDOW).max(clock.now());
         clock.sleep(until.since(clock.now())).await;
-        let Some((batch, dropped)) = gateway.upgrade().map(|gateway| gateway.garbage().take(until)) else { return };
+        let Some((batch, dropped)) = gateway.upgrade().map(|gateway| gateway.garbage().take_due(until)) else { return };
         while !may_delete(&client, dropped).await.unwrap_or(false) {
             clock.sleep(RETRY_PAUSE).await;
         }
@@ -157,7 +157,7 @@ impl Gateway {
 
     /// Deletes, in the background, all keys under these storage ids (key prefixes), which no table uses any more.
     pub fn collect(self: &Arc<Self>, storage_ids: Vec<u32>) {
-        self.collect_all(storage_ids.into_iter().map(Garbage::Storage).collect());
+        self.schedule_deletion(storage_ids.into_iter().map(Garbage::Storage).collect());
     }
 
     /// Deletes all keys under these storage ids (key prefixes of tables) in the background, once no older snapshot that
@@ -181,10 +181,12 @@ impl Gateway {
 
     /// Deletes the entries of dropped indexes in the background. Each index is given as (table's storage id, index id).
     pub fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
-        self.collect_all(indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect());
+        self.schedule_deletion(
+            indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect(),
+        );
     }
 
-    fn collect_all(self: &Arc<Self>, all: Vec<Garbage>) {
+    fn schedule_deletion(self: &Arc<Self>, all: Vec<Garbage>) {
         if all.is_empty() {
             return;
         }
@@ -242,9 +244,9 @@ mod tests {
         assert!(!queue.push(Vec::new(), at(1), Timestamp(1)));
         assert_eq!((0..400).filter(|id| queue.push(vec![Garbage::Storage(*id)], at(1), Timestamp(1))).count(), 1);
         assert!(!queue.push(vec![Garbage::Index(1, 2)], at(5), Timestamp(5)));
-        assert_eq!([0, 1, 1, 1].map(|now| queue.take(at(now)).0.len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
+        assert_eq!([0, 1, 1, 1].map(|now| queue.take_due(at(now)).0.len()), [0, BATCH_MAX, 400 - BATCH_MAX, 0]);
         assert_eq!(queue.next_due(), Some(at(5)));
-        assert_eq!(queue.take(at(5)), (vec![Garbage::Index(1, 2)], Timestamp(5)));
+        assert_eq!(queue.take_due(at(5)), (vec![Garbage::Index(1, 2)], Timestamp(5)));
         assert_eq!(queue.next_due(), None);
         assert!(queue.push(vec![Garbage::Storage(7)], at(9), Timestamp(9)), "the worker has ended");
     }

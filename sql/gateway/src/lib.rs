@@ -91,17 +91,17 @@ pub struct Gateway {
     catalog: OnceLock<Arc<LeasedCatalog>>,
     seen_catalogs: SeenCatalogs,
     /// Preallocated ids for catalog objects, and for the hidden row ids of tables without a primary key.
-    ids: (IdAllocator, RowIds),
+    id_allocators: (IdAllocator, RowIds),
     garbage: parking_lot::Mutex<GarbageQueue>,
-    pools: Arc<Pools>,
+    sequence_pools: Arc<Pools>,
     statistics: Arc<Statistics>,
     counters: (Arc<Counters>, Statements),
     backends: Arc<Backends>,
-    channels: Arc<Channels>,
+    notify_channels: Arc<Channels>,
     id: OnceLock<u64>,
     started_us: u64,
     client_access: OnceLock<ClientAccess>,
-    plant: PlantedSlot,
+    injected_bug: PlantedSlot,
 }
 
 impl Gateway {
@@ -128,15 +128,15 @@ impl Gateway {
             config,
             catalog: OnceLock::new(),
             seen_catalogs: SeenCatalogs::default(),
-            ids: (IdAllocator::default(), row_ids),
+            id_allocators: (IdAllocator::default(), row_ids),
             garbage: Default::default(),
-            pools,
+            sequence_pools: pools,
             backends: Arc::default(),
-            channels,
+            notify_channels: channels,
             id: OnceLock::new(),
             started_us,
             client_access: OnceLock::new(),
-            plant,
+            injected_bug: plant,
         })
     }
 
@@ -147,14 +147,16 @@ impl Gateway {
             let id = self.config.pd.alloc_ids(1).await?;
             store::bootstrap(&self.config.client).await?;
             let GatewayConfig { client, pd, clock, .. } = self.config.clone();
-            let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.plant).await?);
+            let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.injected_bug).await?);
             if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
             let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
-            self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
+            self.config
+                .spawn
+                .spawn(async move { watched.watch(|| backends.terminate_advisory_holders()).await }.boxed());
             Ok(())
         })
     }
@@ -220,20 +222,21 @@ impl Gateway {
     /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this
     /// node does not know the current roles.
     pub async fn proof(&self, applicant: &LoginRequest<'_>) -> SqlResult<RequiredCredential> {
-        let catalog = self.catalog.get().ok_or_else(starting_up)?;
+        let catalog = self.catalog.get().ok_or_else(starting_up_error)?;
         let refused = |error: SqlError| {
             let message = "the database system is not accepting connections";
             SqlError::new(SqlState::CANNOT_CONNECT_NOW, message).with_detail(error.message.clone())
         };
         catalog.held().await.map_err(refused)?;
-        let proof = login::proof(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
+        let proof =
+            login::required_credential(catalog.current().roles(), self.is_trusting(), applicant, self.now_us() as i64);
         catalog.check().map_err(refused)?;
         proof
     }
 
     /// Returns the leased catalog, or 57P03 if the gateway has not started.
     pub fn leased_catalog(&self) -> SqlResult<&Arc<LeasedCatalog>> {
-        self.catalog.get().ok_or_else(starting_up)
+        self.catalog.get().ok_or_else(starting_up_error)
     }
 
     /// Returns the sessions of this node only.
@@ -270,22 +273,29 @@ impl Gateway {
     }
 
     /// Registers a session and assigns its process id. `startup` includes the oid of its role. The caller must call
-    /// [`Self::leave`] when the session ends.
+    /// [`Self::unregister`] when the session ends.
     pub fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
-        let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
+        let sequences = Arc::new(Sequences::new(Arc::clone(&self.sequence_pools)));
         let namespace = startup.2.advisory_namespace;
         let advisory = |pid| {
-            SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, namespace, self.plant)
+            SessionAdvisoryLocks::new(
+                self.config.clone(),
+                Arc::clone(catalog),
+                self.id(),
+                pid,
+                namespace,
+                self.injected_bug,
+            )
         };
-        self.backends.enter(store, startup, sequences, self.now_us(), advisory)
+        self.backends.register(store, startup, sequences, self.now_us(), advisory)
     }
 
     /// Unregisters a session that has ended: counts its times for the statistics, and stops its LISTENs.
     pub fn leave(&self, backend: &Backend) {
-        backend.count_times(self.counters(), self.now_us());
-        self.backends.leave(backend.pid);
-        self.channels.unlisten(backend.pid, None);
+        backend.flush_session_times(self.counters(), self.now_us());
+        self.backends.unregister(backend.pid);
+        self.notify_channels.unlisten(backend.pid, None);
     }
 
     /// Returns the catalog snapshots that sessions with the same user and search path share.
@@ -295,7 +305,7 @@ impl Gateway {
 
     /// Returns the registry of LISTEN channels and their sessions.
     pub fn channels(&self) -> &Arc<Channels> {
-        &self.channels
+        &self.notify_channels
     }
 
     /// Returns the wall-clock time in microseconds since 1970 UTC. Not for ordering transactions.
@@ -332,13 +342,13 @@ impl Gateway {
     }
 
     /// Returns the table locks that this gateway's sessions hold or wait for.
-    pub(crate) fn uses(&self) -> Vec<TableUse> {
+    pub(crate) fn table_lock_uses(&self) -> Vec<TableUse> {
         self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
     }
 
     /// Returns the bug that the simulator has planted in this gateway. There is none outside tests.
     pub fn plant(&self) -> PlantedSlot {
-        self.plant
+        self.injected_bug
     }
     /// Returns the gateway's configuration.
     pub fn config(&self) -> &GatewayConfig {
@@ -375,7 +385,7 @@ impl Gateway {
 
     /// Returns the allocator of hidden row ids, for tables without a primary key.
     pub fn row_ids(&self) -> &RowIds {
-        &self.ids.1
+        &self.id_allocators.1
     }
 
     /// The newest catalog of all databases that this gateway knows.
@@ -390,7 +400,7 @@ impl Gateway {
 
     /// Allocates `count` consecutive ids for tables and other catalog objects, and returns the first.
     pub async fn new_ids(&self, count: u32) -> SqlResult<u32> {
-        self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
+        self.id_allocators.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
     /// Writes catalog changes in `txn`, and returns the catalog version to publish after the commit. `locks` names a
@@ -442,7 +452,7 @@ impl Gateway {
 
     /// Handles the announcement that a session, on any node, wants a DDL lock on a table. Returns the conflicting locks
     /// of this node's sessions. A node that has not started ignores it, and reads all table locks at startup.
-    async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
+    async fn on_lock_announced(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
@@ -459,7 +469,7 @@ impl Gateway {
     }
 }
 
-fn starting_up() -> SqlError {
+fn starting_up_error() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up").fatal()
 }
 
@@ -468,10 +478,10 @@ impl kv::GatewayService for Gateway {
     async fn call(&self, request: GatewayRequest) -> GatewayResponse {
         match request.body {
             Some(Body::ListSessions(_)) => {
-                let (uses, sessions) = (self.uses(), self.backends.list());
+                let (uses, sessions) = (self.table_lock_uses(), self.backends.list());
                 GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
             }
-            Some(Body::CallBack(call)) => self.call_back(call).await,
+            Some(Body::CallBack(call)) => self.on_lock_announced(call).await,
             Some(Body::HandBack(back)) => {
                 if let Some(catalog) = self.catalog.get() {
                     let session = SessionId { gateway: back.gateway_id, pid: back.pid };
@@ -488,7 +498,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse::default()
             }
             Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {
-                self.backends.count_times(self.counters(), self.now_us());
+                self.backends.flush_session_times(self.counters(), self.now_us());
                 let only = Some(request.reset_oid).filter(|oid| *oid != 0);
                 self.catalog
                     .get()
@@ -497,7 +507,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse::default()
             }
             Some(Body::Counters(_)) => {
-                self.backends.count_times(self.counters(), self.now_us());
+                self.backends.flush_session_times(self.counters(), self.now_us());
                 GatewayResponse { counters: self.counters().list(), ..GatewayResponse::default() }
             }
             Some(Body::Statements(request)) => {
@@ -509,7 +519,7 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }
             Some(Body::Poke(_)) => {
-                self.channels.wake_delivery();
+                self.notify_channels.wake_delivery();
                 GatewayResponse::default()
             }
             None => GatewayResponse::default(),

@@ -38,13 +38,13 @@ const KEPT: Duration = Duration::from_secs(60);
 /// How long a COMMIT waits for its notifications to reach the listeners of its own gateway.
 const OWN_PATIENCE: Duration = Duration::from_secs(1);
 
-fn damaged() -> SqlError {
+fn corrupt_record_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a notification's record is damaged")
 }
 
-fn number(value: Option<Bytes>) -> SqlResult<u64> {
+fn decode_counter(value: Option<Bytes>) -> SqlResult<u64> {
     let Some(value) = value else { return Ok(0) };
-    value[..].try_into().map(u64::from_be_bytes).map_err(|_| damaged())
+    value[..].try_into().map(u64::from_be_bytes).map_err(|_| corrupt_record_error())
 }
 
 /// Writes a session's notifications in its transaction, just before the commit. Returns the number of the last one.
@@ -52,10 +52,10 @@ pub async fn write(txn: &Txn, backend: &Backend, notifications: Vec<(String, Str
     let label = Bytes::from_static(b"NOTIFY");
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label };
     let locked = txn.lock_rows(&[newest_key()], &lock).await?;
-    let mut newest = number(locked.into_iter().next().and_then(|row| row.value))?;
+    let mut newest = decode_counter(locked.into_iter().next().and_then(|row| row.value))?;
     for (channel, payload) in notifications {
         newest += 1;
-        let channel = backend.channel(&channel);
+        let channel = backend.qualified_channel(&channel);
         txn.put(sent_key(newest), encode(&Notification { pid: backend.pid, channel, payload }))?;
     }
     txn.put(newest_key(), newest.to_be_bytes().to_vec())?;
@@ -66,7 +66,7 @@ pub async fn write(txn: &Txn, backend: &Backend, notifications: Vec<(String, Str
 pub struct Channels {
     config: GatewayConfig,
     state: Mutex<State>,
-    poked: Notify,
+    delivery_signal: Notify,
     /// The number of the last delivered notification; `None` while no session listens.
     last_delivered: watch::Sender<Option<u64>>,
 }
@@ -81,7 +81,7 @@ impl Channels {
     /// Creates the registry, without listeners.
     pub(crate) fn new(config: GatewayConfig) -> Arc<Self> {
         let (seen, poked) = (watch::Sender::new(None), Notify::new());
-        Arc::new(Channels { config, state: Mutex::default(), poked, last_delivered: seen })
+        Arc::new(Channels { config, state: Mutex::default(), delivery_signal: poked, last_delivered: seen })
     }
 
     /// Applies a committed transaction's LISTENs and UNLISTENs. Every notification committed after a LISTEN is
@@ -89,8 +89,8 @@ impl Channels {
     pub async fn apply(self: &Arc<Self>, backend: &Arc<Backend>, changes: Vec<Change>) -> SqlResult<()> {
         for change in changes {
             match change {
-                Change::Listen(channel) => self.listen(backend, backend.channel(&channel)).await?,
-                Change::Unlisten(channel) => self.unlisten(backend.pid, Some(&backend.channel(&channel))),
+                Change::Listen(channel) => self.listen(backend, backend.qualified_channel(&channel)).await?,
+                Change::Unlisten(channel) => self.unlisten(backend.pid, Some(&backend.qualified_channel(&channel))),
                 Change::UnlistenAll => self.unlisten(backend.pid, None),
             }
         }
@@ -98,7 +98,7 @@ impl Channels {
     }
 
     async fn listen(self: &Arc<Self>, backend: &Arc<Backend>, channel: String) -> SqlResult<()> {
-        let newest = number(self.config.client.get_latest(&newest_key()).await?)?;
+        let newest = decode_counter(self.config.client.get_latest(&newest_key()).await?)?;
         let mut state = self.state.lock();
         let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
         listener.1.insert(channel);
@@ -143,7 +143,7 @@ impl Channels {
             }
         };
         self.config.spawn.spawn(poke.boxed());
-        self.forget_later(first, last);
+        self.schedule_deletion(first, last);
         if !self.state.lock().listeners.is_empty() {
             let mut seen = self.last_delivered.subscribe();
             let delivered = seen.wait_for(|seen| seen.is_none_or(|seen| seen >= last)).map(|_| ());
@@ -153,10 +153,10 @@ impl Channels {
 
     /// Wakes the delivery task, because there may be new notifications.
     pub(crate) fn wake_delivery(&self) {
-        self.poked.notify_one();
+        self.delivery_signal.notify_one();
     }
 
-    fn forget_later(&self, first: u64, last: u64) {
+    fn schedule_deletion(&self, first: u64, last: u64) {
         let GatewayConfig { client, clock, .. } = self.config.clone();
         let forget = async move {
             clock.sleep(KEPT).await;
@@ -176,7 +176,7 @@ impl Channels {
     /// Delivers new notifications as long as any session listens.
     async fn deliver_while_listened(&self) {
         loop {
-            select(std::pin::pin!(self.poked.notified()), self.config.clock.sleep(ASK_EVERY)).await;
+            select(std::pin::pin!(self.delivery_signal.notified()), self.config.clock.sleep(ASK_EVERY)).await;
             let position = {
                 let state = self.state.lock();
                 if state.listeners.is_empty() {
@@ -189,10 +189,10 @@ impl Channels {
                 Ok(None) => {}
                 Ok(Some(news)) => {
                     let last = position + news.len() as u64;
-                    self.hand_out(&news);
+                    self.deliver_to_listeners(&news);
                     self.last_delivered.send_replace(Some(last));
                 }
-                Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.lose(&error),
+                Err(error) if error.sqlstate == SqlState::OUT_OF_MEMORY => self.terminate_listeners(&error),
                 Err(error) => tracing::warn!(%error, "notifications were not read; they are asked for again"),
             }
         }
@@ -202,11 +202,11 @@ impl Channels {
     /// deleted.
     async fn notifications_after(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
         let client = &self.config.client;
-        if number(client.get_latest(&newest_key()).await?)? == position {
+        if decode_counter(client.get_latest(&newest_key()).await?)? == position {
             return Ok(None);
         }
         let txn = client.begin().await?;
-        let newest = number(txn.get(&newest_key()).await?)?;
+        let newest = decode_counter(txn.get(&newest_key()).await?)?;
         let mut scan = txn.scan(ScanOptions { range: sent_after(position), ..ScanOptions::default() });
         let mut news = Vec::new();
         while let Some(page) = scan.next_page().await? {
@@ -214,7 +214,7 @@ impl Channels {
                 if number_of(&key) != Some(position + news.len() as u64 + 1) {
                     return Err(lost_notifications_error());
                 }
-                news.push(decode(value).ok_or_else(damaged)?);
+                news.push(decode(value).ok_or_else(corrupt_record_error)?);
             }
         }
         if position + (news.len() as u64) < newest {
@@ -223,17 +223,17 @@ impl Channels {
         Ok(Some(news))
     }
 
-    fn hand_out(&self, news: &[Notification]) {
+    fn deliver_to_listeners(&self, news: &[Notification]) {
         let state = self.state.lock();
         for (backend, channels) in state.listeners.values() {
             for notification in news.iter().filter(|notification| channels.contains(&notification.channel)) {
-                backend.tell(notification.clone());
+                backend.queue_notification(notification.clone());
             }
         }
     }
 
     /// Terminates all listening sessions, because they have missed notifications.
-    fn lose(&self, error: &SqlError) {
+    fn terminate_listeners(&self, error: &SqlError) {
         let mut state = self.state.lock();
         for (_, (backend, _)) in std::mem::take(&mut state.listeners) {
             backend.cancel.terminate(error.clone());

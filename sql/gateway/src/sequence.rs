@@ -83,8 +83,8 @@ impl ReservationRate {
 #[derive(Default)]
 struct Pool {
     values: Mutex<VecDeque<i64>>,
-    waiting: AtomicU64,
-    reserving: tokio::sync::Mutex<ReservationRate>,
+    demand: AtomicU64,
+    reservation_rate: tokio::sync::Mutex<ReservationRate>,
 }
 
 /// Subtracts a request from the pool's `waiting` count when the request completes or is cancelled.
@@ -92,7 +92,7 @@ struct DemandGuard<'a>(&'a Pool, u64);
 
 impl Drop for DemandGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(self.1, Ordering::Relaxed);
+        self.0.demand.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
@@ -127,14 +127,14 @@ impl Pools {
     async fn take(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         let pool = self.pool(sequence);
         let mut values = Vec::with_capacity(count);
-        pool.waiting.fetch_add(count as u64, Ordering::Relaxed);
+        pool.demand.fetch_add(count as u64, Ordering::Relaxed);
         let _waiting = DemandGuard(&pool, count as u64);
         while !pool.take(&mut values, count) {
-            let mut rate = pool.reserving.lock().await;
+            let mut rate = pool.reservation_rate.lock().await;
             if pool.take(&mut values, count) {
                 break;
             }
-            let reserve_count = pool.waiting.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
+            let reserve_count = pool.demand.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
             let reserve_count = reserve_count.max(sequence.options.cache as u64).min(MAX_RESERVED);
             let is_busy = rate.record(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
             let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
@@ -146,7 +146,7 @@ impl Pools {
 
     async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
         let pool = self.pool(sequence);
-        let _reserving = pool.reserving.lock().await;
+        let _reserving = pool.reservation_rate.lock().await;
         store::set_value(&self.client, sequence, value, called).await?;
         pool.values.lock().clear();
         Ok(())
@@ -180,19 +180,19 @@ pub struct CurrentValues {
     /// The `currval` of each sequence, by its id.
     values: SharedMap<u32, i64>,
     /// The id of the sequence of the last `nextval`.
-    last: Option<u32>,
+    last_sequence_id: Option<u32>,
 }
 
 #[derive(Default)]
 struct SessionValues {
     current: CurrentValues,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
-    ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
+    prefetched: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
 
 impl SessionValues {
-    fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
-        let (cached_sequence, values) = self.ahead.get_mut(&sequence.id)?;
+    fn prefetched_values(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
+        let (cached_sequence, values) = self.prefetched.get_mut(&sequence.id)?;
         ((cached_sequence.value_id, &cached_sequence.options) == (sequence.value_id, &sequence.options))
             .then_some(values)
     }
@@ -268,14 +268,14 @@ impl Sequences {
     pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
-        self.draw(sequence, count).await
+        self.next_values(sequence, count).await
     }
 
-    async fn draw(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+    async fn next_values(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         let ahead = self
             .session_values
             .lock()
-            .ahead_of(sequence)
+            .prefetched_values(sequence)
             .map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
         if values.len() < count {
@@ -284,7 +284,7 @@ impl Sequences {
         if let Some(last) = values.last() {
             let mut seen = self.session_values.lock();
             seen.current.values.insert(sequence.id, *last);
-            seen.current.last = Some(sequence.id);
+            seen.current.last_sequence_id = Some(sequence.id);
         }
         Ok(values)
     }
@@ -297,18 +297,18 @@ impl Sequences {
         let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
         if is_plain
             && calls >= AHEAD.start
-            && self.session_values.lock().ahead_of(sequence).is_none_or(|ahead| ahead.is_empty())
+            && self.session_values.lock().prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty())
         {
             let block = Box::pin(store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end))).await?;
-            self.session_values.lock().ahead.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+            self.session_values.lock().prefetched.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
         }
-        self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+        self.next_values(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
 
     /// Gives back the sequence values that the statement has reserved but not used. If that fails or is cancelled, the
     /// sequence just has a gap.
     pub fn give_back(&self) -> impl Future<Output = ()> {
-        let ahead = std::mem::take(&mut self.session_values.lock().ahead);
+        let ahead = std::mem::take(&mut self.session_values.lock().prefetched);
         async move {
             for (sequence, values) in ahead.into_values() {
                 let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
@@ -333,21 +333,24 @@ impl Sequences {
 
     /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
     pub fn forget_ahead(&self) {
-        self.session_values.lock().ahead.clear();
+        self.session_values.lock().prefetched.clear();
     }
 
     /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
     pub fn current(&self, sequence: &Sequence) -> SqlResult<i64> {
         self.session_values.lock().current.values.get(&sequence.id).copied().ok_or_else(|| {
-            not_yet(format!("currval of sequence \"{}\" is not yet defined in this session", sequence.name))
+            not_yet_defined_error(format!(
+                "currval of sequence \"{}\" is not yet defined in this session",
+                sequence.name
+            ))
         })
     }
 
     /// Returns the sequence whose current value `lastval` gives. Fails with 55000 if the session has not called
     /// `nextval` yet, or if the sequence of its last call has been dropped.
     pub fn last(&self, catalog: &CatalogSnapshot) -> SqlResult<Sequence> {
-        let last = self.session_values.lock().current.last.and_then(|id| catalog.sequence(id)).cloned();
-        last.ok_or_else(|| not_yet("lastval is not yet defined in this session".to_owned()))
+        let last = self.session_values.lock().current.last_sequence_id.and_then(|id| catalog.sequence(id)).cloned();
+        last.ok_or_else(|| not_yet_defined_error("lastval is not yet defined in this session".to_owned()))
     }
 
     /// Implements `setval`. Fails with 22003 for a value outside of the sequence's limits.
@@ -355,7 +358,7 @@ impl Sequences {
         self.check_writable(sequence, "setval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         sequence.check(value)?;
-        self.session_values.lock().ahead.remove(&sequence.id);
+        self.session_values.lock().prefetched.remove(&sequence.id);
         self.pools.set(sequence, value, called).await?;
         if called {
             self.session_values.lock().current.values.insert(sequence.id, value);
@@ -379,7 +382,7 @@ impl Sequences {
     }
 }
 
-fn not_yet(message: String) -> SqlError {
+fn not_yet_defined_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 

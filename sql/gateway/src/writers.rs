@@ -30,15 +30,15 @@ type Writer = (u32, u64);
 
 /// The transactions that write a table and that a DDL statement is still waiting for.
 #[derive(Debug, Default)]
-struct Writers {
+struct PendingWriters {
     /// The writing transactions that have not ended yet, by gateway id. Gateways that have not answered are absent.
     open_by_gateway: BTreeMap<u64, BTreeSet<Writer>>,
 }
 
-impl Writers {
+impl PendingWriters {
     /// Records the transactions that currently write the table on a gateway. Only those in the gateway's first answer
     /// are waited for; later ones are ignored.
-    fn answered(&mut self, gateway: u64, now: BTreeSet<Writer>) {
+    fn record_answer(&mut self, gateway: u64, now: BTreeSet<Writer>) {
         let Some(there) = self.open_by_gateway.get_mut(&gateway) else {
             self.open_by_gateway.insert(gateway, now);
             return;
@@ -75,7 +75,7 @@ impl Gateway {
             return Ok(());
         }
         let writes = |used: &TableUse| used.table == table && has_mode(used, Mode::RowExclusive);
-        self.holders_ended(writes, waiter, table, request).await
+        self.wait_for_holders(writes, waiter, table, request).await
     }
 
     /// Waits until all nodes know this node's catalog, and the transactions that then write, truncate or
@@ -98,7 +98,7 @@ impl Gateway {
             // An uncommitted table may belong to any database.
             is_writer && used.pid != pid && (database_catalog.has(used.table) || !all.has(used.table))
         };
-        self.holders_ended(writes, waiter, NO_TABLE, request).await?;
+        self.wait_for_holders(writes, waiter, NO_TABLE, request).await?;
         // A lock that a leader change has lost would fail the commit, and the repeated statement would find its own slot.
         if let Some(waiter) = waiter {
             waiter.give_up_rows(&[record::queue_key(NO_TABLE)]).await;
@@ -111,14 +111,14 @@ impl Gateway {
     pub async fn users_ended(&self, table: u32, waiter: &Txn, request: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &request.row_lock(kv::RowLockMode::KeyShare)).await?;
         let locks = |used: &TableUse| used.table == table && !Modes::from_bits(used.modes as u8).is_empty();
-        self.holders_ended(locks, Some(waiter), NO_TABLE, request).await
+        self.wait_for_holders(locks, Some(waiter), NO_TABLE, request).await
     }
 
     /// Waits until the transactions that currently hold a table lock that `matters` have ended.
     ///
     /// The wait is reported to deadlock detection under the table id `queue`, on whose queue key the caller's
     /// transaction `waiter` must hold a row lock.
-    async fn holders_ended(
+    async fn wait_for_holders(
         &self,
         matters: impl Fn(&TableUse) -> bool,
         waiter: Option<&Txn>,
@@ -126,18 +126,21 @@ impl Gateway {
         request: &TableLockRequest,
     ) -> SqlResult<()> {
         let (clock, key) = (&self.config().clock, record::queue_key(queue));
-        let until = request.until(&**clock);
-        let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
+        let until = request.deadline(&**clock);
+        let (mut writers, mut pause) = (PendingWriters::default(), FIRST_PAUSE);
         loop {
             // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
             // not be waited for, because it starts with the newest catalog.
             let live = self.config().pd.live_gateways().await?;
-            let local_uses = (self.id(), self.uses());
+            let local_uses = (self.id(), self.table_lock_uses());
             let others =
                 self.client().gateways().await?.into_iter().map(|(_, answer)| (answer.gateway_id, answer.uses));
             for (gateway, uses) in others.filter(|(gateway, _)| *gateway != local_uses.0).chain([local_uses.clone()]) {
                 let holds = |used: &&TableUse| !used.waits && matters(used);
-                writers.answered(gateway, uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect());
+                writers.record_answer(
+                    gateway,
+                    uses.iter().filter(holds).map(|used| (used.pid, used.transaction)).collect(),
+                );
             }
             if writers.have_all_ended(&live) {
                 return Ok(());
@@ -166,15 +169,15 @@ mod tests {
 
     #[test]
     fn only_those_are_waited_for_who_were_there_first() {
-        let mut writers = Writers::default();
-        writers.answered(1, BTreeSet::from([(7, 100), (8, 0)]));
+        let mut writers = PendingWriters::default();
+        writers.record_answer(1, BTreeSet::from([(7, 100), (8, 0)]));
         assert!(!writers.have_all_ended(&[1, 2]));
         // Session 8 has got its start timestamp and is still awaited. Session 9 began later and is ignored.
-        writers.answered(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
-        writers.answered(2, BTreeSet::new());
+        writers.record_answer(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
+        writers.record_answer(2, BTreeSet::new());
         assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
         // The awaited transactions of sessions 7 and 8 have ended. The new transaction of session 7 is ignored.
-        writers.answered(1, BTreeSet::from([(7, 400), (9, 300)]));
+        writers.record_answer(1, BTreeSet::from([(7, 400), (9, 300)]));
         assert!(writers.have_all_ended(&[1, 2]) && writers.have_all_ended(&[1]) && !writers.have_all_ended(&[1, 3]));
     }
 }

@@ -46,22 +46,22 @@ struct UnlinkedNode {
 }
 
 /// The distance of a node from the query, and the node's number.
-type Match = (f32, usize);
+type Neighbour = (f32, usize);
 
 /// The graph of one key range of a vector index. Nodes are never deleted: one without entries still guides searches.
 pub(crate) struct Graph {
     space: Space,
     /// The linked nodes, by their numbers.
-    linked: Index,
-    unlinked: Vec<UnlinkedNode>,
+    linked_index: Index,
+    unlinked_nodes: Vec<UnlinkedNode>,
     /// The mean of the coordinates of all nodes.
     centre: Vec<f32>,
     /// For each node, the keys of the entries with its point.
     keys: Vec<Vec<Bytes>>,
     /// The node of each vector, by a hash with a secret key. Two vectors of a region practically never share one.
-    nodes: HashMap<u64, usize>,
+    node_by_hash: HashMap<u64, usize>,
     /// For each entry, its node and its position among that node's keys.
-    places: HashMap<Bytes, (usize, usize)>,
+    entry_positions: HashMap<Bytes, (usize, usize)>,
     key_bytes: usize,
     /// The number of nodes that have entries.
     live_nodes: usize,
@@ -92,29 +92,39 @@ impl Graph {
         linked.reserve_capacity_and_threads(FIRST_CAPACITY, MAX_SEARCHES).map_err(|error| error.to_string())?;
         let (unlinked, keys, nodes, places) = Default::default();
         let centre = vec![0.0; space.index.dimensions as usize];
-        Ok(Graph { space, linked, unlinked, centre, keys, nodes, places, key_bytes: 0, live_nodes: 0 })
+        Ok(Graph {
+            space,
+            linked_index: linked,
+            unlinked_nodes: unlinked,
+            centre,
+            keys,
+            node_by_hash: nodes,
+            entry_positions: places,
+            key_bytes: 0,
+            live_nodes: 0,
+        })
     }
 
     /// Returns the node with this vector, and adds it if there is none. `None` if the vector cannot be a point.
-    fn node_of(&mut self, vector: &[u8]) -> Result<Option<usize>, String> {
-        let hash = self.nodes.hasher().hash_one(vector);
-        if let Some(node) = self.nodes.get(&hash) {
+    fn find_or_add_node(&mut self, vector: &[u8]) -> Result<Option<usize>, String> {
+        let hash = self.node_by_hash.hasher().hash_one(vector);
+        if let Some(node) = self.node_by_hash.get(&hash) {
             return Ok(Some(*node));
         }
         let Some((point, coordinates)) = self.space.point(vector).zip(self.space.coordinates(vector)) else {
             return Ok(None);
         };
         let number = self.keys.len();
-        self.nodes.insert(hash, number);
+        self.node_by_hash.insert(hash, number);
         self.keys.push(Vec::with_capacity(1));
         let weight = 1.0 / self.keys.len() as f32;
         self.centre.iter_mut().zip(&coordinates).for_each(|(mean, coordinate)| *mean += (coordinate - *mean) * weight);
-        self.unlinked.push(UnlinkedNode { number, point, coordinates });
+        self.unlinked_nodes.push(UnlinkedNode { number, point, coordinates });
         self.link_least_central().map(|()| Some(number))
     }
 
     fn link_least_central(&mut self) -> Result<(), String> {
-        if self.unlinked.len() <= UNLINKED_NODES {
+        if self.unlinked_nodes.len() <= UNLINKED_NODES {
             return Ok(());
         }
         // Zero counts as central in any case, because the mean is misleading while sorted data is loaded.
@@ -122,42 +132,45 @@ impl Graph {
             true => 0.0,
             false => sum_of(&node.coordinates[..], &self.centre[..], |a, b| (a - b) * (a - b)),
         };
-        let offsets = self.unlinked.iter().map(offset).enumerate();
+        let offsets = self.unlinked_nodes.iter().map(offset).enumerate();
         let farthest = offsets.max_by(|left, right| left.1.total_cmp(&right.1)).map_or(0, |(at, _)| at);
-        let node = self.unlinked.swap_remove(farthest);
-        if self.linked.size() >= self.linked.capacity() {
-            let capacity = 2 * self.linked.capacity();
-            self.linked.reserve_capacity_and_threads(capacity, MAX_SEARCHES).map_err(|error| error.to_string())?;
+        let node = self.unlinked_nodes.swap_remove(farthest);
+        if self.linked_index.size() >= self.linked_index.capacity() {
+            let capacity = 2 * self.linked_index.capacity();
+            self.linked_index
+                .reserve_capacity_and_threads(capacity, MAX_SEARCHES)
+                .map_err(|error| error.to_string())?;
         }
-        self.linked.add(node.number as u64, &node.point[..]).map_err(|error| error.to_string())
+        self.linked_index.add(node.number as u64, &node.point[..]).map_err(|error| error.to_string())
     }
 
     /// Returns about the `breadth` nearest linked nodes that pass `test`, by following links.
-    fn follow_links(
+    fn search_approximate(
         &self,
         query: &[u8],
         breadth: usize,
         test: Option<&dyn Fn(usize) -> bool>,
-    ) -> Result<Vec<Match>, String> {
+    ) -> Result<Vec<Neighbour>, String> {
         let found = match test {
-            Some(test) => self.linked.filtered_search(query, breadth, |node| test(node as usize)),
-            None => self.linked.search(query, breadth),
+            Some(test) => self.linked_index.filtered_search(query, breadth, |node| test(node as usize)),
+            None => self.linked_index.search(query, breadth),
         };
-        found.map(matches).map_err(|error| error.to_string())
+        found.map(to_neighbours).map_err(|error| error.to_string())
     }
 
     /// Returns at least the `result_count` nearest linked nodes that pass `test`, by comparing all of them.
-    fn compare_all(
+    fn search_exact(
         &self,
         query: &[u8],
         result_count: usize,
         test: &dyn Fn(usize) -> bool,
-    ) -> Result<Vec<Match>, String> {
+    ) -> Result<Vec<Neighbour>, String> {
         let mut ranked = result_count;
         while ranked <= MAX_RANKED {
-            let mut found = self.linked.exact_search(query, ranked).map(matches).map_err(|error| error.to_string())?;
+            let mut found =
+                self.linked_index.exact_search(query, ranked).map(to_neighbours).map_err(|error| error.to_string())?;
             found.retain(|(_, node)| test(*node));
-            if found.len() >= result_count || ranked >= self.linked.size() {
+            if found.len() >= result_count || ranked >= self.linked_index.size() {
                 return Ok(found);
             }
             ranked *= 4;
@@ -167,43 +180,43 @@ impl Graph {
 
     /// Returns the value of the entries at a node.
     fn value_at(&self, number: usize) -> Result<Vec<u8>, String> {
-        if let Some(node) = self.unlinked.iter().find(|node| node.number == number) {
+        if let Some(node) = self.unlinked_nodes.iter().find(|node| node.number == number) {
             return Ok(value_with(self.space.vector(&node.point)));
         }
         let mut point = vec![0_u8; self.space.point_bytes()];
-        match self.linked.get(number as u64, &mut point[..]).map_err(|error| error.to_string())? {
+        match self.linked_index.get(number as u64, &mut point[..]).map_err(|error| error.to_string())? {
             1 => Ok(value_with(self.space.vector(&point))),
             _ => Err("a node is missing from its graph".to_owned()),
         }
     }
 
     fn remove(&mut self, key: &[u8]) {
-        let Some((node, position)) = self.places.remove(key) else { return };
+        let Some((node, position)) = self.entry_positions.remove(key) else { return };
         let keys = &mut self.keys[node];
         keys.swap_remove(position);
         if let Some(moved) = keys.get(position) {
-            self.places.insert(moved.clone(), (node, position));
+            self.entry_positions.insert(moved.clone(), (node, position));
         }
         self.live_nodes -= usize::from(keys.is_empty());
         self.key_bytes -= key.len();
     }
 }
 
-fn matches(found: usearch::ffi::Matches) -> Vec<Match> {
+fn to_neighbours(found: usearch::ffi::Matches) -> Vec<Neighbour> {
     found.distances.into_iter().zip(found.keys).map(|(distance, node)| (distance, node as usize)).collect()
 }
 
 impl VectorGraph for Graph {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         self.remove(key);
-        let Some(node) = value.and_then(vector_in).map_or(Ok(None), |vector| self.node_of(vector))? else {
+        let Some(node) = value.and_then(vector_in).map_or(Ok(None), |vector| self.find_or_add_node(vector))? else {
             return Ok(());
         };
         let key = Bytes::copy_from_slice(key);
         let keys = &mut self.keys[node];
         self.live_nodes += usize::from(keys.is_empty());
         self.key_bytes += key.len();
-        self.places.insert(key.clone(), (node, keys.len()));
+        self.entry_positions.insert(key.clone(), (node, keys.len()));
         keys.push(key);
         Ok(())
     }
@@ -219,13 +232,13 @@ impl VectorGraph for Graph {
         let (count, breadth) = (search.count as usize, breadth.max(search.count) as usize);
         let mut result_count = 2 * count + SPARE_ENTRIES;
         let mut nodes = if breadth > MAX_BREADTH {
-            self.compare_all(&query, result_count, &has_keys)?
+            self.search_exact(&query, result_count, &has_keys)?
         } else if accepts.is_some() || self.live_nodes < self.keys.len() {
-            self.follow_links(&query, breadth, Some(&has_keys))?
+            self.search_approximate(&query, breadth, Some(&has_keys))?
         } else {
-            self.follow_links(&query, breadth, None)?
+            self.search_approximate(&query, breadth, None)?
         };
-        nodes.extend(self.unlinked.iter().map(|node| (self.space.distance(&node.point, &query), node.number)));
+        nodes.extend(self.unlinked_nodes.iter().map(|node| (self.space.distance(&node.point, &query), node.number)));
         nodes.sort_by(|left, right| left.0.total_cmp(&right.0));
         let mut found = Vec::new();
         for (_, node) in nodes {
@@ -244,7 +257,7 @@ impl VectorGraph for Graph {
     fn bytes(&self) -> usize {
         let link_bytes = 2 * self.space.index.links as usize * size_of::<u32>();
         let node_bytes = self.space.point_bytes() + link_bytes + NODE_OVERHEAD_BYTES;
-        self.keys.len() * node_bytes + self.places.len() * ENTRY_OVERHEAD_BYTES + self.key_bytes
+        self.keys.len() * node_bytes + self.entry_positions.len() * ENTRY_OVERHEAD_BYTES + self.key_bytes
     }
 
     fn needs_rebuild(&self) -> bool {

@@ -12,7 +12,7 @@ const HALF_SCALE: f32 = f32::from_bits((127 + 112) << 23);
 #[inline(always)]
 pub(crate) fn sum(vector_type: VectorType, left: &[u8], right: &[u8], term: impl Fn(f32, f32) -> f32) -> f32 {
     if vector_type == VectorType::Halfvec {
-        sum_of(left.as_chunks::<2>().0, right.as_chunks::<2>().0, |a, b| term(half(a), half(b)))
+        sum_of(left.as_chunks::<2>().0, right.as_chunks::<2>().0, |a, b| term(decode_f16(a), decode_f16(b)))
     } else {
         let single = f32::from_be_bytes;
         sum_of(left.as_chunks::<4>().0, right.as_chunks::<4>().0, |a, b| term(single(a), single(b)))
@@ -38,14 +38,14 @@ pub(crate) fn sum_of<T: Copy>(left: &[T], right: &[T], term: impl Fn(T, T) -> f3
 
 /// Decodes a finite half-precision number. Unlike the conversion of the crate `half`, it has no branches.
 #[inline(always)]
-fn half(bytes: [u8; 2]) -> f32 {
+fn decode_f16(bytes: [u8; 2]) -> f32 {
     let bits = u32::from(u16::from_be_bytes(bytes));
     f32::from_bits(((bits & 0x8000) << 16) | ((bits & 0x7fff) << 13)) * HALF_SCALE
 }
 
 /// The inner product of two lists of signed bytes. It cannot overflow for the dimensions that an index may have.
 #[inline(always)]
-pub(crate) fn product_of_codes(left: &[u8], right: &[u8]) -> i32 {
+pub(crate) fn inner_product_i8(left: &[u8], right: &[u8]) -> i32 {
     let product = |(a, b): (&u8, &u8)| i32::from(a.cast_signed()).wrapping_mul(i32::from(b.cast_signed()));
     left.iter().zip(right).map(product).fold(0, i32::wrapping_add)
 }
@@ -67,7 +67,7 @@ mod tests {
     fn half_precision_numbers_are_decoded() {
         let smallest = 1.0 / 16_777_216.0;
         for (bits, number) in [(0x3c00_u16, 1.0), (0xc100, -2.5), (0x7bff, 65504.0), (1, smallest), (0, 0.0)] {
-            assert_eq!(half(bits.to_be_bytes()), number);
+            assert_eq!(decode_f16(bits.to_be_bytes()), number);
         }
     }
 }

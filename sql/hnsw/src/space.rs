@@ -9,7 +9,7 @@
 
 use pg::extensions::vector_index::{Metric, VectorIndex, VectorType};
 
-use crate::kernel::{count_bits, product_of_codes, sum};
+use crate::kernel::{count_bits, inner_product_i8, sum};
 
 /// The reason for refusing a query that has other dimensions than the index, or no distance from anything.
 pub(crate) const BAD_QUERY: &str = "the query does not suit the vector index";
@@ -44,7 +44,7 @@ impl Header {
     }
 
     #[inline(always)]
-    fn of(point: &[u8]) -> Self {
+    fn decode(point: &[u8]) -> Self {
         let words = point[..HEADER_BYTES].as_chunks::<4>().0;
         let word = |at: usize| f32::from_ne_bytes(words[at]);
         Header { factor: word(0), step: word(1), squared_length: word(2), squared_error: word(3) }
@@ -56,7 +56,7 @@ impl Header {
 pub(crate) struct Space {
     pub index: VectorIndex,
     /// The number of codes in a point: one for each dimension, or none.
-    codes: usize,
+    code_count: usize,
     /// The size of a vector in its binary format, in bytes.
     vector_bytes: usize,
 }
@@ -72,7 +72,7 @@ impl Space {
             VectorType::Halfvec => 2 * dimensions,
             VectorType::Bit => dimensions.div_ceil(8),
         };
-        Space { index, codes: if has_codes { dimensions } else { 0 }, vector_bytes: LENGTH_BYTES + element_bytes }
+        Space { index, code_count: if has_codes { dimensions } else { 0 }, vector_bytes: LENGTH_BYTES + element_bytes }
     }
 
     /// Decodes `NearestSearch.index`.
@@ -82,13 +82,13 @@ impl Space {
 
     /// The size of a point, in bytes.
     pub fn point_bytes(self) -> usize {
-        HEADER_BYTES + self.codes + self.vector_bytes
+        HEADER_BYTES + self.code_count + self.vector_bytes
     }
 
     /// Returns the vector of a point, in its binary format.
     #[inline(always)]
     pub fn vector(self, point: &[u8]) -> &[u8] {
-        &point[HEADER_BYTES + self.codes..]
+        &point[HEADER_BYTES + self.code_count..]
     }
 
     /// Returns [`Header::factor`] for a vector. `None` if it has another size than those of the index, or no distance
@@ -111,9 +111,9 @@ impl Space {
     /// Returns the point of a vector, which is in its binary format. `None` if it has no distance from any query.
     pub fn point(self, vector: &[u8]) -> Option<Vec<u8>> {
         let (factor, coordinates) = (self.factor(vector)?, self.coordinates(vector)?);
-        let coded = coordinates.get(..self.codes)?;
+        let coded = coordinates.get(..self.code_count)?;
         let step = coded.iter().fold(0.0_f32, |most, coordinate| most.max(coordinate.abs())) / f32::from(i8::MAX);
-        let (mut codes, mut squared_length, mut squared_error) = (Vec::with_capacity(self.codes), 0.0, 0.0_f32);
+        let (mut codes, mut squared_length, mut squared_error) = (Vec::with_capacity(self.code_count), 0.0, 0.0_f32);
         for coordinate in coded {
             let code = (coordinate / step + 0.5_f32.copysign(*coordinate)) as i8;
             let rounded = f32::from(code) * step;
@@ -127,7 +127,7 @@ impl Space {
 
     /// Returns the distance of a vector from a point without using codes. `None` if the vector cannot be a point.
     pub fn exact_distance(self, vector: &[u8], point: &[u8]) -> Option<f32> {
-        Some(self.compare_vectors(vector, self.factor(vector)?, self.vector(point), Header::of(point).factor))
+        Some(self.compare_vectors(vector, self.factor(vector)?, self.vector(point), Header::decode(point).factor))
     }
 
     /// Returns about the distance between two points. It is always finite, as USearch assumes.
@@ -149,10 +149,10 @@ impl Space {
 
     #[inline(always)]
     fn compare_points(self, left: &[u8], right: &[u8]) -> f32 {
-        let (a, b) = (Header::of(left), Header::of(right));
-        if self.codes > 0 {
-            let (left, right) = (&left[HEADER_BYTES..][..self.codes], &right[HEADER_BYTES..][..self.codes]);
-            let product = product_of_codes(left, right) as f32 * a.step * b.step;
+        let (a, b) = (Header::decode(left), Header::decode(right));
+        if self.code_count > 0 {
+            let (left, right) = (&left[HEADER_BYTES..][..self.code_count], &right[HEADER_BYTES..][..self.code_count]);
+            let product = inner_product_i8(left, right) as f32 * a.step * b.step;
             let squared = a.squared_length + b.squared_length - 2.0 * product;
             if squared.is_finite() && squared > ERROR_MARGIN * (a.squared_error + b.squared_error) {
                 return if self.index.metric == Metric::InnerProduct { -product } else { squared };

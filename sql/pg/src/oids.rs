@@ -110,11 +110,11 @@ pub(crate) const INLINE_CODE: u32 = MAX_OBJECTS - 1;
 
 /// Returns the main oid of the object with this id, such as a view's `pg_class.oid` or a schema's `pg_namespace.oid`.
 pub fn oid_of_relation(id: u32) -> u32 {
-    of_object(id).start
+    object_oid_range(id).start
 }
 
 /// Returns the range of oids reserved for the schema object (view, type, function …) with this id.
-pub(crate) fn of_object(id: u32) -> Range<u32> {
+pub(crate) fn object_oid_range(id: u32) -> Range<u32> {
     let first = FIRST_OBJECT + id.min(MAX_OBJECTS) * OBJECT_OIDS;
     first..first + OBJECT_OIDS
 }
@@ -138,7 +138,7 @@ const SYSTEM_OIDS: u32 = 4;
 /// - a relation that is built into the rupg library has its `pg_class.oid` as its index;
 /// - FlareDB's own views have the indexes after those;
 /// - the relations that FlareDB redefines to match PostgreSQL 15 have indexes from [`OWN`] on.
-pub(crate) fn system(place: u32) -> u32 {
+pub(crate) fn system_relation_oid(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
@@ -146,9 +146,9 @@ pub(crate) fn system(place: u32) -> u32 {
 /// `relations::all`. The function `system` turns such a number into an oid.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
-/// The inverse of [`system`]: returns the index of the system relation that has this internal oid in analysed
+/// The inverse of [`system_relation_oid`]: returns the index of the system relation that has this internal oid in analysed
 /// statements. Returns `None` if the oid is not that of a system relation.
-pub(crate) fn system_place(oid: u32) -> Option<u32> {
+pub(crate) fn system_relation_index(oid: u32) -> Option<u32> {
     oid.checked_sub(FIRST_SYSTEM).map(|beyond| beyond / SYSTEM_OIDS)
 }
 

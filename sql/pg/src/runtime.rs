@@ -48,17 +48,17 @@ const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast"
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
     pub session_snapshot: &'a SessionSnapshot,
-    names: NameSource<'a>,
+    names: CatalogSource<'a>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
     pub(crate) functions: Option<&'static dyn Functions>,
     /// The cache of compiled user-defined functions. It is type-erased; the implementation of [`Functions`] downcasts
     /// it.
-    pub(crate) routines: OnceCell<Rc<dyn Any>>,
+    pub(crate) routine_cache: OnceCell<Rc<dyn Any>>,
     /// The search paths set by the SET clauses of the functions that are running or being validated, innermost last.
     /// Used only if there is no session to hold the settings.
-    paths: RefCell<Vec<Option<Vec<String>>>>,
+    search_path_stack: RefCell<Vec<Option<Vec<String>>>>,
     /// The context (snapshot, trigger depth, transition tables) of the function body that this runtime runs. `None`
     /// outside of functions.
     scope: Option<&'a CallScope>,
@@ -107,7 +107,7 @@ pub(crate) trait ValueStream: Send {
     }
 }
 
-fn no_functions() -> Error {
+fn no_functions_error() -> Error {
     Error::new(
         SqlState::FEATURE_NOT_SUPPORTED,
         "a call of a user-defined function in a constant of a definition is not supported yet",
@@ -122,7 +122,7 @@ pub(crate) fn may_contain_time(oid: u32) -> bool {
 }
 
 /// The catalog that a runtime resolves names in.
-enum NameSource<'a> {
+enum CatalogSource<'a> {
     /// A catalog with only user-defined types, for parsing and formatting values outside a statement. `None` if only
     /// built-in types are needed.
     Types(Option<Arc<AnalyzerCatalog>>),
@@ -133,30 +133,30 @@ enum NameSource<'a> {
 
 impl<'a> Runtime<'a> {
     /// Creates a runtime for parsing and formatting values of the type `oid`, outside a statement.
-    pub(crate) fn about(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
-        types::use_learned_for(oid);
-        Runtime::for_user(session_snapshot, NameSource::Types(types::names_of(oid)))
+    pub(crate) fn for_type_io(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
+        types::install_types_for(oid);
+        Runtime::for_user(session_snapshot, CatalogSource::Types(types::catalog_for_type(oid)))
     }
 
     /// Creates a runtime without a catalog. It can only call built-in functions on values of built-in types.
-    pub(crate) fn without_names(session_snapshot: &'a SessionSnapshot) -> Self {
-        Runtime::for_user(session_snapshot, NameSource::Types(None))
+    pub(crate) fn without_catalog(session_snapshot: &'a SessionSnapshot) -> Self {
+        Runtime::for_user(session_snapshot, CatalogSource::Types(None))
     }
 
-    fn for_user(session_snapshot: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
+    fn for_user(session_snapshot: &'a SessionSnapshot, names: CatalogSource<'a>) -> Self {
         session_snapshot.user.authority.iter().for_each(|authority| authority.role_names().install());
-        Runtime::bare(session_snapshot, names)
+        Runtime::without_role_names(session_snapshot, names)
     }
 
-    fn bare(session_snapshot: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
+    fn without_role_names(session_snapshot: &'a SessionSnapshot, names: CatalogSource<'a>) -> Self {
         Runtime {
             session_snapshot,
             names,
             host: &NoHost,
             zone: OnceCell::new(),
             functions: None,
-            routines: OnceCell::new(),
-            paths: RefCell::default(),
+            routine_cache: OnceCell::new(),
+            search_path_stack: RefCell::default(),
             scope: None,
             has_read_time: Cell::new(false),
             warnings: RefCell::default(),
@@ -165,20 +165,20 @@ impl<'a> Runtime<'a> {
     }
 
     /// Creates a runtime for analysing a statement, which resolves its names in the catalog `names`.
-    pub(crate) fn naming(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
-        types::use_names(names);
+    pub(crate) fn for_analysis(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
+        types::install_catalog_types(names);
         overrides::register();
-        Runtime::for_user(session_snapshot, NameSource::Lent(names))
+        Runtime::for_user(session_snapshot, CatalogSource::Lent(names))
     }
 
     /// Creates a runtime for formatting the result values of a running statement, whose catalog is `names`.
     pub(crate) fn for_output(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         thread_types::include(names.types());
-        Runtime::for_user(session_snapshot, NameSource::Lent(names))
+        Runtime::for_user(session_snapshot, CatalogSource::Lent(names))
     }
 
     /// Creates a runtime for executing a statement that was analysed with the catalog `names`.
-    pub(crate) fn running(
+    pub(crate) fn for_execution(
         session_snapshot: &'a SessionSnapshot,
         names: &Arc<AnalyzerCatalog>,
         host: &'a dyn Host,
@@ -188,12 +188,12 @@ impl<'a> Runtime<'a> {
         Runtime {
             host,
             _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::for_user(session_snapshot, NameSource::Shared(Arc::clone(names)))
+            ..Runtime::for_user(session_snapshot, CatalogSource::Shared(Arc::clone(names)))
         }
     }
 
     /// Enables calls of user-defined functions.
-    pub(crate) fn calling(self, functions: &'static dyn Functions) -> Self {
+    pub(crate) fn with_functions(self, functions: &'static dyn Functions) -> Self {
         Runtime { functions: Some(functions), ..self }
     }
 
@@ -203,11 +203,11 @@ impl<'a> Runtime<'a> {
         Runtime {
             host: self.host,
             functions: self.functions,
-            routines: routines.into(),
-            paths: self.paths.clone(),
+            routine_cache: routines.into(),
+            search_path_stack: self.search_path_stack.clone(),
             scope: Some(scope),
             _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::bare(self.session_snapshot, NameSource::Shared(Arc::clone(names)))
+            ..Runtime::without_role_names(self.session_snapshot, CatalogSource::Shared(Arc::clone(names)))
         }
     }
 
@@ -215,7 +215,7 @@ impl<'a> Runtime<'a> {
     /// thread. Other work on the thread may have unregistered them. Cheap if they are still registered.
     #[inline]
     pub fn activate(&self) {
-        if let NameSource::Shared(names) = &self.names {
+        if let CatalogSource::Shared(names) = &self.names {
             thread_types::include(names.types());
         }
     }
@@ -223,20 +223,20 @@ impl<'a> Runtime<'a> {
     /// Returns the catalog in which names are resolved, or `None` if this runtime handles only built-in types.
     pub fn names(&self) -> Option<&AnalyzerCatalog> {
         match &self.names {
-            NameSource::Types(names) => names.as_deref(),
-            NameSource::Lent(names) => Some(names),
-            NameSource::Shared(names) => Some(names),
+            CatalogSource::Types(names) => names.as_deref(),
+            CatalogSource::Lent(names) => Some(names),
+            CatalogSource::Shared(names) => Some(names),
         }
     }
 
     /// Returns the catalog as an `Arc`, as required for calling user-defined functions. Fails with 0A000 if this
     /// runtime only borrows its catalog or has none.
-    pub(crate) fn shared_names(&self) -> Result<&Arc<AnalyzerCatalog>> {
+    pub(crate) fn shared_catalog(&self) -> Result<&Arc<AnalyzerCatalog>> {
         match &self.names {
             // A runtime that was made for parsing values (`Types`) may need to call functions too, when it evaluates a
             // domain's CHECK constraint.
-            NameSource::Shared(names) | NameSource::Types(Some(names)) => Ok(names),
-            _ => Err(no_functions()),
+            CatalogSource::Shared(names) | CatalogSource::Types(Some(names)) => Ok(names),
+            _ => Err(no_functions_error()),
         }
     }
 
@@ -257,13 +257,13 @@ impl<'a> Runtime<'a> {
 
     /// Returns the rows of the transition table (OLD TABLE or NEW TABLE) called `name`, if the running trigger has one.
     pub fn transition_table(&self, name: &str) -> Option<TransitionRows> {
-        self.call_scope().tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
+        self.call_scope().transition_tables.iter().find(|table| table.name == name).map(|table| Arc::clone(&table.rows))
     }
 
     /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
-        let value = object_names::printable(oid, value, self);
-        let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, &value));
+        let value = object_names::to_printable(oid, value, self);
+        let (mut text, (oid, value)) = (Vec::new(), lsn_output::to_printable(oid, &value));
         rupg_func::output(oid, &value, self, &mut text)?;
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
@@ -330,7 +330,7 @@ impl rupg_func::Session for Runtime<'_> {
         self.host.transaction_start().unwrap_or(self.session_snapshot.transaction_start)
     }
     fn trigger_depth(&self) -> i32 {
-        self.call_scope().depth
+        self.call_scope().trigger_depth
     }
     fn statement_start(&self) -> i64 {
         // In a transaction's first statement, `statement_timestamp()` must equal `now()`, although the transaction
@@ -367,7 +367,7 @@ impl rupg_func::Session for Runtime<'_> {
             schemas
         });
         of_session
-            .or_else(|| self.paths.borrow().iter().flatten().next_back().cloned())
+            .or_else(|| self.search_path_stack.borrow().iter().flatten().next_back().cloned())
             .unwrap_or_else(|| self.session_snapshot.schemas.clone())
     }
     fn backend_pid(&self) -> i32 {
@@ -378,7 +378,7 @@ impl rupg_func::Session for Runtime<'_> {
     }
     fn setting(&self, name: &str) -> Option<String> {
         if name == crate::collation::LetterRules::SETTING {
-            return self.names()?.collations.default.ctype.name().map(str::to_owned);
+            return self.names()?.collations.default.ctype.setting_value().map(str::to_owned);
         }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
@@ -390,7 +390,7 @@ impl rupg_func::Session for Runtime<'_> {
         }
     }
     fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
-        settings::NAME_LISTS.contains(&name).then(|| settings::schemas_of(text))
+        settings::NAME_LISTS.contains(&name).then(|| settings::split_search_path(text))
     }
     fn set_setting(&self, _: &str, _: Option<&str>, _: bool) -> Result<String> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set_config in this place is not supported yet"))
@@ -409,29 +409,30 @@ impl rupg_func::Session for Runtime<'_> {
         self.names().map(|names| &**names.catalog())
     }
     fn input_checks(&self, oid: u32, value: &Value) -> Result<Option<Error>> {
-        crate::compat::nested_domains::violation(oid, value, self)
+        crate::compat::nested_domains::find_violation(oid, value, self)
     }
     fn run_query(&self, text: &str) -> Result<(Vec<u32>, Rows)> {
-        self.functions.ok_or_else(no_functions)?.query(self, text)
+        self.functions.ok_or_else(no_functions_error)?.query(self, text)
     }
     fn warn(&self, warning: Error) {
         self.host.notice(warning);
     }
     fn call_function(&self, function: u32, types: &[u32], result_type: u32, arguments: &[Value]) -> Result<Vec<Value>> {
-        if overrides::is_own(function) {
+        if overrides::is_override(function) {
             let call = rupg_func::Call { session: self, args: types, ret: result_type, variadic: false, want: None };
-            let map_to_xml = |name: &str| self.functions.ok_or_else(no_functions)?.map_to_xml(self, name, arguments);
+            let map_to_xml =
+                |name: &str| self.functions.ok_or_else(no_functions_error)?.map_to_xml(self, name, arguments);
             let around = CallEnvironment { env: self, names: self.names(), host: self.host, map_to_xml: &map_to_xml };
-            return thread_types::restoring(|| overrides::call(&call, function, arguments, &around));
+            return thread_types::with_types_restored(|| overrides::call(&call, function, arguments, &around));
         }
-        self.functions.ok_or_else(no_functions)?.values(self, function, (types, result_type), arguments)
+        self.functions.ok_or_else(no_functions_error)?.values(self, function, (types, result_type), arguments)
     }
 }
 
 impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
     fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32> {
         let names = self.names().filter(|names| names.type_collation(type_oid).is_some());
-        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable(type_oid))?;
+        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable_error(type_oid))?;
         names.find_collation(name, &rupg_func::Session::schemas(self)).map(|collation| collation.oid)
     }
     fn column_collation(&self, table: u32, column: &str) -> Option<u32> {
@@ -449,7 +450,7 @@ impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
             .filter(|collation_oid| *collation_oid != crate::collation::DEFAULT)
     }
     fn system_table(&self, name: &str) -> Option<usize> {
-        crate::relations::place(crate::relations::PG_CATALOG, name)
+        crate::relations::index_of(crate::relations::PG_CATALOG, name)
     }
     fn custom_settings(&self) -> &std::collections::BTreeMap<String, String> {
         &self.session_snapshot.extensions
@@ -460,7 +461,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn search_path(&self) -> Vec<u32> {
         let schemas = rupg_func::Session::schemas(self);
         let mut path = Vec::from_iter(schemas.iter().filter_map(|name| self.namespace_of(name)));
-        if let NameSource::Shared(_) = self.names {
+        if let CatalogSource::Shared(_) = self.names {
             let builtins = path.iter().position(|schema| *schema == PG_CATALOG).map_or(0..0, |at| at..at + 1);
             path.splice(builtins, [overrides::NAMESPACE, PG_CATALOG]);
         }
@@ -474,13 +475,14 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)
-            .map_err(|error| pg15::with_missing_schema(error, oid, text, self))?;
+        let value =
+            crate::extensions::base_type::forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)
+                .map_err(|error| pg15::with_missing_schema(error, oid, text, self))?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.session_snapshot.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
-            crate::parse::newer_syntax::check_path(&value)?;
+            crate::parse::newer_syntax::check_jsonpath(&value)?;
         }
         Ok(value)
     }
@@ -500,16 +502,16 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     /// Converts a SET clause of CREATE FUNCTION.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
-        let Assignment { name, value } = Assignment::of_stored(set)?;
+        let Assignment { name, value } = Assignment::from_stored_node(set)?;
         Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
         let path_setting = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
-        self.paths.borrow_mut().push(path_setting.map(settings::schemas_of));
+        self.search_path_stack.borrow_mut().push(path_setting.map(settings::split_search_path));
         Ok(())
     }
     fn pop_function_settings(&self) {
-        self.paths.borrow_mut().pop();
+        self.search_path_stack.borrow_mut().pop();
     }
     fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
         rupg_exec::evaluate(expr, self)
@@ -522,10 +524,11 @@ impl rupg_analyze::Env for Runtime<'_> {
         let Some((_, Some(collator))) = collators.iter().find(|(collation_oid, _)| *collation_oid == oid) else {
             return crate::compat::partition_keys::compare(oid, a, b, self);
         };
-        let [a, b] = [a, b].map(|bound| collator.keyed(bound, crate::functions::collations::runtime::text_form(oid)));
+        let [a, b] = [a, b]
+            .map(|bound| collator.to_sort_key_value(bound, crate::functions::collations::runtime::text_form(oid)));
         crate::compat::partition_keys::compare(crate::collation::key_type(oid), &a, &b, self)
     }
     fn deparse(&self, text: &str, relation: u32) -> Result<String> {
-        rupg_func::deparse_relation_expression(&crate::compat::operator_lists::printable(text)?, relation, self)
+        rupg_func::deparse_relation_expression(&crate::compat::operator_lists::to_printable(text)?, relation, self)
     }
 }

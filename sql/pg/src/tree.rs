@@ -58,13 +58,13 @@ pub struct Function {
 
 /// Returns the properties of a function, given the oid that an analysed tree has for it.
 pub fn function(oid: u32) -> Option<Function> {
-    let row = builtin::proc_by_oid(overrides::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
+    let row = builtin::proc_by_oid(overrides::original_oid(oid)).or_else(|| builtin::proc_by_oid(oid))?;
     let volatility = match row.volatile {
         b'i' => Volatility::Immutable,
         b's' => Volatility::Stable,
         _ => Volatility::Volatile,
     };
-    let asks = overrides::asks(oid) || (object_of(oid).is_some() && !extensions::is_native(oid));
+    let asks = overrides::needs_session(oid) || (object_of(oid).is_some() && !extensions::is_native(oid));
     Some(Function {
         body: row.src,
         name: row.name,
@@ -136,7 +136,7 @@ impl Statement {
     /// Makes the statement's user-defined functions visible to [`function`] on this thread again. They are held in a
     /// thread-local registry, which parsing or formatting a value may have overwritten.
     pub fn recall_functions(&self) {
-        crate::catalog::types::use_names(&self.names);
+        crate::catalog::types::install_catalog_types(&self.names);
     }
 
     /// Returns whether the statement's rows depend only on its parameters and its snapshot, and computing them has no
@@ -224,8 +224,8 @@ pub enum LockStrength {
 }
 
 /// Converts the parser's lock strength, ignoring the wait policy encoded in it.
-pub(crate) fn strength(clause_strength: LockClauseStrength) -> LockStrength {
-    match wait_policy::split(clause_strength).0 {
+pub(crate) fn lock_strength(clause_strength: LockClauseStrength) -> LockStrength {
+    match wait_policy::unpack_row_mark(clause_strength).0 {
         LockClauseStrength::LCS_FORKEYSHARE => LockStrength::KeyShare,
         LockClauseStrength::LCS_FORSHARE => LockStrength::Share,
         LockClauseStrength::LCS_FORNOKEYUPDATE => LockStrength::NoKeyUpdate,
@@ -235,7 +235,10 @@ pub(crate) fn strength(clause_strength: LockClauseStrength) -> LockStrength {
 
 /// Returns the query's row marks: the position of each locked relation, with its lock strength and wait policy.
 pub fn marks(query: &Query) -> impl Iterator<Item = (usize, LockStrength, WaitPolicy)> {
-    query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength), wait_policy::split(mark.strength).1))
+    query
+        .row_marks
+        .iter()
+        .map(|mark| (mark.relation, lock_strength(mark.strength), wait_policy::unpack_row_mark(mark.strength).1))
 }
 
 /// Returns whether the query is correlated, that is, reads columns of an enclosing query.
@@ -284,7 +287,7 @@ pub fn has_subquery(expr: &Expr) -> bool {
 
 /// Makes `query` read rows that the executor hands to it, instead of scanning `table`. To that end, the query is
 /// wrapped as the RETURNING clause of a dummy DELETE, which never runs.
-pub(crate) fn over_given(query: Query, table: u32) -> Query {
+pub(crate) fn read_supplied_rows(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
         table,
@@ -309,7 +312,7 @@ pub(crate) fn over_given(query: Query, table: u32) -> Query {
 
 /// Builds a materialised WITH query. If it modifies data, `write` is its position among the statement's data-modifying
 /// WITH queries.
-pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte {
+pub(crate) fn materialized_cte(name: &str, query: Query, write: Option<usize>) -> Cte {
     Cte {
         name: name.to_owned(),
         aliases: Vec::new(),

@@ -10,7 +10,7 @@ use rupg_types::Value;
 use crate::{
     Runtime,
     aggregate::AggregateFunction,
-    eval::{Environment, LazyProgram, Scalar, function, function::Function},
+    eval::{Environment, LazyCompiledExpr, Scalar, function, function::Function},
     parse::parsed::not_yet,
     tree,
     tree::Volatility,
@@ -18,7 +18,7 @@ use crate::{
 
 /// A window function call in a plan.
 #[derive(Clone, Debug, PartialEq)]
-pub struct WindowCall(LazyProgram<WindowFunction>);
+pub struct WindowCall(LazyCompiledExpr<WindowFunction>);
 
 /// A compiled window function call.
 pub enum WindowFunction {
@@ -61,7 +61,7 @@ pub enum WindowFunction {
 impl WindowCall {
     /// Wraps a `Window` expression whose column references point to the executor's registers (current row values).
     pub fn new(expr: Expr) -> Self {
-        WindowCall(LazyProgram::new(expr))
+        WindowCall(LazyCompiledExpr::new(expr))
     }
 
     /// Returns the expression of the window function call.
@@ -197,10 +197,10 @@ impl WindowFrame {
     /// Evaluates the offsets of the window frame, and returns its start and its end. Fails with 22004 for a NULL
     /// offset, and with 22013 for a negative ROWS or GROUPS offset.
     pub fn edges(&self, environment: &mut dyn Environment) -> Result<[FrameEdge; 2]> {
-        Ok([self.edge(false, environment)?, self.edge(true, environment)?])
+        Ok([self.eval_edge(false, environment)?, self.eval_edge(true, environment)?])
     }
 
-    fn edge(&self, is_end: bool, environment: &mut dyn Environment) -> Result<FrameEdge> {
+    fn eval_edge(&self, is_end: bool, environment: &mut dyn Environment) -> Result<FrameEdge> {
         let frame = self.frame();
         let (bound, in_range, name) = match is_end {
             false => (frame.start_bound(), frame.start_in_range, "starting"),

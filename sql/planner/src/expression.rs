@@ -84,7 +84,7 @@ pub(crate) fn node_count(expr: &Expr) -> usize {
 }
 
 /// Returns whether `expr` is small enough to be inlined at each place that reads its value.
-pub(crate) fn may_copy(expr: &Expr) -> bool {
+pub(crate) fn can_inline(expr: &Expr) -> bool {
     node_count(expr) <= MAX_COPIED_NODES
 }
 

@@ -4,7 +4,7 @@ use pg::tree::Expr;
 
 use crate::{
     expression::{Columns, as_subplan},
-    logical::{SubLink, Usage, no_rows},
+    logical::{ColumnUsage, SubLink, no_rows},
     plan::{Append, Branch, ColumnId, Node, NodeKind, Plan, Subplan, SubplanKind},
     state::PlannerState,
 };
@@ -14,7 +14,7 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
     resolve_columns(&state, &mut root, &output);
     let PlannerState { columns, sublinks, mut ctes, .. } = state;
     let subplans = sublinks.iter().map(|_| unused_subplan()).collect();
-    let mut numbering = Numbering { sublinks, subplans, node_count: 0 };
+    let mut numbering = PlanNumberer { sublinks, subplans, node_count: 0 };
     numbering.visit(&mut root);
     ctes.iter_mut().for_each(|cte| numbering.visit(&mut cte.root));
     Plan { root, output, columns, subplans: numbering.subplans, ctes, node_count: numbering.node_count }
@@ -26,7 +26,7 @@ fn unused_subplan() -> Subplan {
     Subplan::new(SubplanKind::Exists, no_rows(Vec::new()), Vec::new())
 }
 
-struct Numbering {
+struct PlanNumberer {
     /// The statement's subqueries. A subquery's plan is moved to `subplans` when this pass first finds an expression
     /// that runs it.
     sublinks: Vec<SubLink>,
@@ -34,7 +34,7 @@ struct Numbering {
     node_count: usize,
 }
 
-impl Numbering {
+impl PlanNumberer {
     fn visit(&mut self, node: &mut Node) {
         node.id = self.node_count;
         self.node_count += 1;
@@ -61,7 +61,7 @@ impl Numbering {
 /// Sets `output`, `outer_columns` and `is_repeatable` on every node under `root`, and removes unread columns from the
 /// scans. The argument `output` lists the columns that `root` must produce.
 pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[ColumnId]) {
-    resolve(state, root, &output.iter().copied().collect());
+    resolve_node_columns(state, root, &output.iter().copied().collect());
 }
 
 /// Returns whether a subplan or WITH query is both correlated and volatile. It must then rerun for each outer row, even
@@ -76,8 +76,8 @@ fn has_varying_subplan(state: &PlannerState, expr: &Expr) -> bool {
         && expr.find(0, &mut |part, _| as_subplan(part).filter(|id| varies(&state.sublinks[id.index()]))).is_some()
 }
 
-fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
-    let mut usage = Usage::new(&state.estimator);
+fn resolve_node_columns(state: &PlannerState, node: &mut Node, needed: &Columns) {
+    let mut usage = ColumnUsage::new(&state.estimator);
     for expr in node.exprs() {
         usage.exprs([expr]).is_volatile |= has_varying_subplan(state, expr);
     }
@@ -85,7 +85,7 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     match &mut *node.kind {
         NodeKind::Scan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
         NodeKind::SystemScan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
-        NodeKind::Append(append) => narrow(append, needed),
+        NodeKind::Append(append) => prune_append_columns(append, needed),
         NodeKind::CteScan(scan) => {
             usage.read.extend(&state.ctes[scan.cte].outer_columns);
             usage.is_volatile = varies_by_outer_row(&state.ctes[scan.cte].root);
@@ -99,7 +99,7 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     // Visit the inner input before the outer one. The inner side of a nested loop may read outer columns, which the
     // outer side must then output.
     for input in node.inputs_mut().into_iter().rev() {
-        resolve(state, input, &required);
+        resolve_node_columns(state, input, &required);
         required.extend(&input.outer_columns);
         usage.read.extend(&input.outer_columns);
         usage.assigned.extend(&input.output);
@@ -110,7 +110,7 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     node.is_repeatable = !usage.is_volatile;
 }
 
-fn narrow(append: &mut Append, needed: &Columns) {
+fn prune_append_columns(append: &mut Append, needed: &Columns) {
     let is_read =
         |column: &ColumnId| needed.contains(column) || append.merge_keys.iter().any(|key| key.column == *column);
     let kept_positions: Vec<usize> = (0..append.columns.len()).filter(|at| is_read(&append.columns[*at])).collect();

@@ -27,7 +27,7 @@ pub(crate) trait QueryPlanner<'a> {
     /// Plans a clause, such as RETURNING, that reads rows supplied by the caller. For each relation of the clause,
     /// `rows` maps attribute numbers to expressions. Fails with 0A000 if the clause reads a system column that is not
     /// in `rows`.
-    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
+    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<FoldedClause>;
 }
 
 /// The plan of the rows that UPDATE, DELETE or MERGE processes.
@@ -44,7 +44,7 @@ pub(crate) struct WriteSource {
 }
 
 /// The condition and the expressions of a clause such as RETURNING or DO UPDATE, with constants folded.
-pub(crate) struct Clause {
+pub(crate) struct FoldedClause {
     pub filter: Option<Expr>,
     pub targets: Vec<Expr>,
 }

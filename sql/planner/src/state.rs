@@ -58,7 +58,7 @@ pub(crate) struct PlannerState<'a> {
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
     /// How often each table alias has been used.
-    aliases: BTreeMap<String, usize>,
+    alias_counts: BTreeMap<String, usize>,
 }
 
 impl<'a> PlannerState<'a> {
@@ -72,7 +72,7 @@ impl<'a> PlannerState<'a> {
             derived,
             derived_paths,
             ctes,
-            aliases,
+            alias_counts: aliases,
         }
     }
 
@@ -95,7 +95,7 @@ impl<'a> PlannerState<'a> {
     /// Returns a table alias that is unique for EXPLAIN (`t`, `t_1`, `t_2`), and labels the table's registers (value
     /// slots) with it.
     pub fn unique_alias(&mut self, name: &str, columns: impl Iterator<Item = ColumnId>) -> String {
-        let earlier = *self.aliases.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
+        let earlier = *self.alias_counts.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
         let alias = if earlier == 0 { name.to_owned() } else { format!("{name}_{earlier}") };
         columns.for_each(|column| self.columns[column.index()].relation.clone_from(&alias));
         alias

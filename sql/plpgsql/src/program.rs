@@ -91,7 +91,7 @@ pub struct Scope(pub(crate) Option<usize>);
 
 /// A declared name. Each block and loop begins with an entry for its label, which is empty if it has none.
 #[derive(Debug)]
-pub(crate) struct Name {
+pub(crate) struct NamespaceItem {
     pub text: String,
     pub meaning: NameTarget,
     pub outer: Scope,
@@ -172,7 +172,7 @@ pub struct Target {
 }
 
 impl Target {
-    pub(crate) fn whole(variable: VariableId) -> Self {
+    pub(crate) fn whole_variable(variable: VariableId) -> Self {
         Target { variable, path: Vec::new() }
     }
 }
@@ -263,16 +263,16 @@ pub struct Program {
     pub options: Options,
     /// A report for each declaration that hides a variable, for the extra check `shadowed_variables`.
     pub shadowing: Vec<Report>,
-    pub(crate) names: Vec<Name>,
+    pub(crate) names: Vec<NamespaceItem>,
     pub(crate) body: Block,
-    pub(crate) found: VariableId,
+    pub(crate) found_variable: VariableId,
     /// The message for reaching the end of the body, if the function must end with RETURN.
     pub(crate) missing_return: Option<&'static str>,
 }
 
 impl Program {
     /// Returns the visible names with their positions, innermost first.
-    pub(crate) fn visible(&self, scope: Scope) -> impl Iterator<Item = (usize, &Name)> {
+    pub(crate) fn visible_names(&self, scope: Scope) -> impl Iterator<Item = (usize, &NamespaceItem)> {
         std::iter::successors(scope.0, |at| self.names[*at].outer.0).map(|at| (at, &self.names[at]))
     }
 
@@ -280,7 +280,7 @@ impl Program {
     /// parts that name it. Further parts are allowed only behind a variable that has fields.
     pub fn lookup(&self, scope: Scope, parts: &[&str]) -> Option<(VariableId, usize)> {
         let mut qualified = None;
-        for (_, name) in self.visible(scope) {
+        for (_, name) in self.visible_names(scope) {
             let is_part = |at: usize| parts.get(at) == Some(&name.text.as_str());
             match name.meaning {
                 NameTarget::Variable(id) => {
@@ -320,19 +320,19 @@ pub(crate) struct Block {
     pub line: u32,
     pub variables: Vec<VariableId>,
     pub body: Vec<Statement>,
-    pub exceptions: Option<Exceptions>,
+    pub exceptions: Option<ExceptionBlock>,
 }
 
 /// The EXCEPTION clause of a block, with its variables SQLSTATE and SQLERRM.
 #[derive(Debug)]
-pub(crate) struct Exceptions {
+pub(crate) struct ExceptionBlock {
     pub state: VariableId,
     pub message: VariableId,
-    pub handlers: Vec<Handler>,
+    pub handlers: Vec<ExceptionHandler>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Handler {
+pub(crate) struct ExceptionHandler {
     /// The SQLSTATEs that the handler catches. `None` stands for OTHERS.
     pub conditions: Vec<Option<String>>,
     pub body: Vec<Statement>,

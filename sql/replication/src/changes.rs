@@ -86,7 +86,7 @@ fn corrupt(error: kv::mvcc::MvccError) -> SqlError {
 #[derive(Debug, Default)]
 pub struct Assembler {
     /// An insert or delete that may be the first half of an UPDATE.
-    half: Option<RowChange>,
+    pending_update_half: Option<RowChange>,
 }
 
 impl Assembler {
@@ -110,13 +110,13 @@ impl Assembler {
         let is_half = change.old.is_none() || change.new.is_none();
         let completes =
             |half: &mut RowChange| is_half && half.sequence == sequence && half.old.is_some() != change.old.is_some();
-        if let Some(half) = self.half.take_if(completes) {
+        if let Some(half) = self.pending_update_half.take_if(completes) {
             events.push(Event::Row(RowChange { sequence, old: half.old.or(change.old), new: half.new.or(change.new) }));
             return Ok(());
         }
         self.finish(events);
         match is_half {
-            true => self.half = Some(change),
+            true => self.pending_update_half = Some(change),
             false => events.push(Event::Row(change)),
         }
         Ok(())
@@ -124,6 +124,6 @@ impl Assembler {
 
     /// Appends the event that was held back, if any. Call it after the transaction's last write.
     pub fn finish(&mut self, events: &mut Vec<Event>) {
-        events.extend(self.half.take().map(Event::Row));
+        events.extend(self.pending_update_half.take().map(Event::Row));
     }
 }

@@ -8,11 +8,11 @@ use proto::Timestamp;
 
 use crate::{
     changes::{Assembler, Event},
-    lsn::{Lsn, PositionCounter, end_before},
+    lsn::{Lsn, LsnAllocator, last_ts_before_ms},
     options::OutputOptions,
     pgoutput::{Encoder, Output},
     sorted_writes::SortedWrite,
-    step::{ChangeSource, FeedCursor, Step},
+    step::{ChangeSource, DecodingStep, FeedCursor},
     values::OutputSettings,
 };
 
@@ -29,7 +29,7 @@ const NO_END: Lsn = Lsn(u64::MAX);
 /// Returns a timestamp above all finished commits that is the last one of its millisecond. A snapshot at it has exactly
 /// the commits before [`Lsn::at`] that timestamp. Waits until PD's time has left the millisecond.
 pub async fn closed_timestamp(client: &Client, clock: &dyn Clock) -> SqlResult<Timestamp> {
-    let closed = end_before(client.timestamp().await?.physical_ms() + 1);
+    let closed = last_ts_before_ms(client.timestamp().await?.physical_ms() + 1);
     loop {
         clock.sleep(Duration::from_millis(1)).await;
         if client.timestamp().await? > closed {
@@ -45,8 +45,8 @@ pub struct Decoder {
     lsn_range: std::ops::Range<Lsn>,
     cursor: FeedCursor,
     /// The step that is being decoded, and whether it reaches the present.
-    step: Option<(Step, bool)>,
-    positions: PositionCounter,
+    step: Option<(DecodingStep, bool)>,
+    positions: LsnAllocator,
     /// The state of the transaction that is being decoded; `None` between transactions.
     transaction: Option<TransactionState>,
     events: Vec<Event>,
@@ -69,7 +69,7 @@ impl Decoder {
         options: OutputOptions,
         settings: OutputSettings,
     ) -> SqlResult<Self> {
-        let present = end_before(source.client.timestamp().await?.physical_ms());
+        let present = last_ts_before_ms(source.client.timestamp().await?.physical_ms());
         let cursor = FeedCursor::new(&source, start.restart_ts().min(present)).await?;
         Ok(Decoder {
             encoder: Encoder::new(options, settings, cursor.version.catalog.clone()),
@@ -77,7 +77,7 @@ impl Decoder {
             lsn_range: start..NO_END,
             cursor,
             step: None,
-            positions: PositionCounter::default(),
+            positions: LsnAllocator::default(),
             transaction: None,
             events: Vec::new(),
             is_caught_up: false,
@@ -106,9 +106,10 @@ impl Decoder {
             Some(step) => step,
             None => {
                 let delay_ms = if self.lsn_range.end == NO_END { STREAM_DELAY_MS } else { 0 };
-                let present = end_before(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
+                let present =
+                    last_ts_before_ms(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
                 let until = present.min(self.lsn_range.end.last_ts_before()).max(self.cursor.since);
-                let step = Step::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
+                let step = DecodingStep::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
                 let reaches_present = step.until == until;
                 (step, reaches_present)
             }
@@ -127,7 +128,7 @@ impl Decoder {
         Ok(self.encoder.take())
     }
 
-    fn decode(&mut self, sorted: SortedWrite, step: &mut Step) -> SqlResult<()> {
+    fn decode(&mut self, sorted: SortedWrite, step: &mut DecodingStep) -> SqlResult<()> {
         let SortedWrite { commit, remaining, write } = sorted;
         let transaction = match &mut self.transaction {
             Some(transaction) => transaction,
@@ -163,7 +164,7 @@ impl Decoder {
     }
 
     /// Returns the last batch of a step.
-    fn finish(&mut self, step: Step, reaches_present: bool) -> Vec<Output> {
+    fn finish(&mut self, step: DecodingStep, reaches_present: bool) -> Vec<Output> {
         if step.finish(&mut self.cursor) {
             self.encoder.set_catalog(self.cursor.version.catalog.clone());
         }

@@ -40,27 +40,27 @@ pub struct Lsn(pub u64);
 impl Lsn {
     /// Returns a position after all commits of the millisecond of `ts`, and before all later ones.
     pub fn at(ts: Timestamp) -> Lsn {
-        Lsn::first_of(ts.physical_ms() + 1)
+        Lsn::first_in_millisecond(ts.physical_ms() + 1)
     }
 
     /// Returns the timestamp after which a reader must read to find all commits at or after this position: the last
     /// one of the millisecond before.
     pub fn restart_ts(self) -> Timestamp {
-        end_before(EPOCH_MS + (self.0 >> OFFSET_BITS))
+        last_ts_before_ms(EPOCH_MS + (self.0 >> OFFSET_BITS))
     }
 
     /// Returns the last timestamp at which a commit before this position can lie.
     pub(crate) fn last_ts_before(self) -> Timestamp {
-        end_before(EPOCH_MS + self.0.div_ceil(OFFSETS))
+        last_ts_before_ms(EPOCH_MS + self.0.div_ceil(OFFSETS))
     }
 
-    fn first_of(unix_ms: u64) -> Lsn {
+    fn first_in_millisecond(unix_ms: u64) -> Lsn {
         Lsn(unix_ms.saturating_sub(EPOCH_MS).min(MAX_MILLISECOND) << OFFSET_BITS)
     }
 }
 
 /// Returns the last timestamp before a millisecond.
-pub(crate) fn end_before(unix_ms: u64) -> Timestamp {
+pub(crate) fn last_ts_before_ms(unix_ms: u64) -> Timestamp {
     Timestamp::new(unix_ms, 0).prev()
 }
 
@@ -95,13 +95,13 @@ pub(crate) struct TransactionPositions {
 
 /// Assigns positions to transactions. It must see all transactions of a millisecond, in order.
 #[derive(Debug, Default)]
-pub(crate) struct PositionCounter {
+pub(crate) struct LsnAllocator {
     unix_ms: u64,
     /// The offset of the next transaction's first change.
     offset: u64,
 }
 
-impl PositionCounter {
+impl LsnAllocator {
     /// Returns the positions of the next transaction, which has at least one change. If the millisecond lacks room for
     /// the changes, they reach back into earlier positions, like those of overlapping transactions in PostgreSQL.
     ///
@@ -109,7 +109,7 @@ impl PositionCounter {
     /// that have positions.
     pub fn assign(&mut self, commit_ts: Timestamp, changes: u64) -> SqlResult<TransactionPositions> {
         if self.unix_ms != commit_ts.physical_ms() {
-            *self = PositionCounter { unix_ms: commit_ts.physical_ms(), offset: GAP };
+            *self = LsnAllocator { unix_ms: commit_ts.physical_ms(), offset: GAP };
         }
         let commit = (self.offset + changes).min(RESERVE.max(self.offset + 1));
         self.offset = commit + 1 + if commit < RESERVE { GAP } else { 1 };
@@ -117,7 +117,7 @@ impl PositionCounter {
             let message = format!("the commit at timestamp {commit_ts} has no log sequence number");
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Check the nodes' clocks."));
         }
-        let commit = Lsn::first_of(self.unix_ms).0 + commit;
+        let commit = Lsn::first_in_millisecond(self.unix_ms).0 + commit;
         let first_change = Lsn(commit.saturating_sub(changes));
         Ok(TransactionPositions { first_change, commit: Lsn(commit), end: Lsn(commit + 1) })
     }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn assigned(commits: &[(Timestamp, u64)]) -> Vec<TransactionPositions> {
-        let mut counter = PositionCounter::default();
+        let mut counter = LsnAllocator::default();
         commits.iter().map(|(ts, changes)| counter.assign(*ts, *changes).unwrap()).collect()
     }
 
@@ -186,7 +186,7 @@ mod tests {
             commits in commits(any_size()),
             ms in 0..4u64,
         ) {
-            let snapshot = end_before(TODAY_MS + ms);
+            let snapshot = last_ts_before_ms(TODAY_MS + ms);
             prop_assert_eq!(Lsn::at(snapshot).restart_ts(), snapshot);
             for (positions, (commit_ts, _)) in assigned(&commits).into_iter().zip(&commits) {
                 prop_assert_eq!(*commit_ts <= snapshot, positions.end < Lsn::at(snapshot));
@@ -204,12 +204,12 @@ mod tests {
     fn positions_fit_a_signed_integer() {
         assert!(i64::try_from(Lsn::at(Timestamp::MAX).0).is_ok());
         assert!(Lsn(u64::MAX).restart_ts() > Timestamp::new(TODAY_MS, 0));
-        assert!(PositionCounter::default().assign(Timestamp::new(EPOCH_MS - 1, 0), 1).is_err());
+        assert!(LsnAllocator::default().assign(Timestamp::new(EPOCH_MS - 1, 0), 1).is_err());
     }
 
     #[test]
     fn a_huge_transaction_leaves_room_for_a_commit_at_every_timestamp() {
-        let (mut counter, ts) = (PositionCounter::default(), Timestamp::new(TODAY_MS, 0));
+        let (mut counter, ts) = (LsnAllocator::default(), Timestamp::new(TODAY_MS, 0));
         counter.assign(ts, 100_000_000).unwrap();
         assert!((0..1 << proto::timestamp::LOGICAL_BITS).all(|_| counter.assign(ts, 10).is_ok()));
     }

@@ -21,7 +21,7 @@ pub struct OutputOptions {
     pub messages: bool,
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
+fn invalid_option_error(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -37,11 +37,11 @@ impl OutputOptions {
             let value = value.as_deref();
             match name.as_str() {
                 "proto_version" => version = protocol_version(value.unwrap_or_default())?,
-                "publication_names" => parsed.publications = names(value.unwrap_or_default())?,
-                "binary" => parsed.binary = boolean(name, value)?,
-                "messages" => parsed.messages = boolean(name, value)?,
-                "streaming" => streaming = boolean(name, value)?,
-                "two_phase" => two_phase = boolean(name, value)?,
+                "publication_names" => parsed.publications = parse_publication_names(value.unwrap_or_default())?,
+                "binary" => parsed.binary = parse_bool(name, value)?,
+                "messages" => parsed.messages = parse_bool(name, value)?,
+                "streaming" => streaming = parse_bool(name, value)?,
+                "two_phase" => two_phase = parse_bool(name, value)?,
                 _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
             }
         }
@@ -52,7 +52,7 @@ impl OutputOptions {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         if parsed.publications.is_empty() {
-            return Err(invalid("publication_names parameter missing"));
+            return Err(invalid_option_error("publication_names parameter missing"));
         }
         let features =
             [(streaming, "streaming", STREAMING_VERSION), (two_phase, "two-phase commit", TWO_PHASE_VERSION)];
@@ -60,25 +60,25 @@ impl OutputOptions {
         {
             let message =
                 format!("requested proto_version={version} does not support {feature}, need {needed} or higher");
-            return Err(invalid(message));
+            return Err(invalid_option_error(message));
         }
         if two_phase { Err(SqlError::unsupported("decoding of two-phase commits")) } else { Ok(parsed) }
     }
 }
 
 fn protocol_version(text: &str) -> SqlResult<u32> {
-    let number: u64 = text.trim_start().parse().map_err(|_| invalid("invalid proto_version"))?;
-    number.try_into().map_err(|_| invalid(format!("proto_version \"{text}\" out of range")))
+    let number: u64 = text.trim_start().parse().map_err(|_| invalid_option_error("invalid proto_version"))?;
+    number.try_into().map_err(|_| invalid_option_error(format!("proto_version \"{text}\" out of range")))
 }
 
-fn names(list: &str) -> SqlResult<Vec<String>> {
+fn parse_publication_names(list: &str) -> SqlResult<Vec<String>> {
     if !oids::is_list(list) {
         return Err(SqlError::new(SqlState::INVALID_NAME, "invalid publication_names syntax"));
     }
     Ok(if list.trim().is_empty() { Vec::new() } else { oids::split_list(list) })
 }
 
-fn boolean(name: &str, value: Option<&str>) -> SqlResult<bool> {
+fn parse_bool(name: &str, value: Option<&str>) -> SqlResult<bool> {
     match value.map(str::to_ascii_lowercase).as_deref() {
         None | Some("true" | "on") => Ok(true),
         Some("false" | "off") => Ok(false),

@@ -17,7 +17,7 @@ use crate::{
     changes::{Event, RowChange},
     lsn::{Lsn, TransactionPositions},
     options::OutputOptions,
-    relation::{Announcement, Relation},
+    relation::{PublishedRelation, SchemaMessages},
     sorted_writes::{CommitId, shared_copy},
     values::{OutputSettings, ValueWriter},
 };
@@ -76,7 +76,7 @@ impl Encoder {
 
     /// Sets the catalog under which the following events have happened.
     pub fn set_catalog(&mut self, catalog: CatalogSnapshot) {
-        self.stream.announcements.retain(|id, _| catalog.by_id(*id).is_some());
+        self.stream.sent_schemas.retain(|id, _| catalog.by_id(*id).is_some());
         self.relations.catalog = catalog;
         self.forget_definitions();
     }
@@ -102,8 +102,8 @@ impl Encoder {
     /// Encodes the transaction's next event. Each takes a position, whether or not it is sent.
     pub fn encode(&mut self, event: Event) -> SqlResult<()> {
         match event {
-            Event::Row(change) => self.types().scope(|| self.row(&change))?,
-            Event::Truncate(truncation) => self.types().scope(|| self.truncate(&truncation))?,
+            Event::Row(change) => self.types().scope(|| self.encode_row(&change))?,
+            Event::Truncate(truncation) => self.types().scope(|| self.encode_truncate(&truncation))?,
             Event::Message(message) if self.sends_messages => self.message(message)?,
             Event::Message(_) => {}
             Event::Definitions(definitions) => {
@@ -144,18 +144,18 @@ impl Encoder {
         types
     }
 
-    fn row(&mut self, change: &RowChange) -> SqlResult<()> {
+    fn encode_row(&mut self, change: &RowChange) -> SqlResult<()> {
         let prefix = change.new.as_ref().or(change.old.as_ref()).and_then(|(key, _)| split_prefix(key));
         let Some((_, storage_id, ..)) = prefix else { return Ok(()) };
         let Some(cached) = self.relations.get(storage_id, &self.values.settings)? else { return Ok(()) };
         if let Some(message) = &cached.relation.message(change, &mut self.values)? {
-            self.stream.announce(cached);
+            self.stream.push_schema_messages(cached);
             self.stream.push_change(message);
         }
         Ok(())
     }
 
-    fn truncate(&mut self, truncation: &decoding_notes::Truncation) -> SqlResult<()> {
+    fn encode_truncate(&mut self, truncation: &decoding_notes::Truncation) -> SqlResult<()> {
         let mut relation_ids = Vec::new();
         for id in &truncation.tables {
             let table = self.relations.catalog.by_id(*id).filter(|table| table.is_publishable());
@@ -163,7 +163,7 @@ impl Encoder {
             let cached = self.relations.get(storage_id, &self.values.settings)?;
             if let Some(cached) = cached.filter(|cached| cached.relation.sends_truncate()) {
                 relation_ids.push(cached.relation.oid);
-                self.stream.announce(cached);
+                self.stream.push_schema_messages(cached);
             }
         }
         if !relation_ids.is_empty() {
@@ -176,7 +176,7 @@ impl Encoder {
 
     fn message(&mut self, message: decoding_notes::Message) -> SqlResult<()> {
         let decoding_notes::Message { transactional, prefix, content } = message;
-        self.values.settings.name(&prefix)?;
+        self.values.settings.check_name_encoding(&prefix)?;
         let lsn = if transactional { self.stream.transaction.change } else { self.stream.transaction.end };
         let message = Message::Message { flags: transactional.into(), lsn: lsn.0, prefix, content };
         match transactional {
@@ -196,7 +196,7 @@ struct RelationCache {
 }
 
 struct CachedRelation {
-    relation: Relation,
+    relation: PublishedRelation,
     /// Whether the consumer is known to have the relation's announcements.
     is_announced: bool,
 }
@@ -208,7 +208,7 @@ impl RelationCache {
             Entry::Vacant(place) => {
                 let mut tables = self.catalog.by_id(storage_id).into_iter().chain(self.catalog.tables());
                 let relation = match tables.find(|table| table.storage_id == storage_id) {
-                    Some(table) => Relation::new(&self.catalog, table, &self.publications, settings)?,
+                    Some(table) => PublishedRelation::new(&self.catalog, table, &self.publications, settings)?,
                     None => None,
                 };
                 place.insert(relation.map(|relation| CachedRelation { relation, is_announced: false }))
@@ -237,7 +237,7 @@ struct TransactionHeader {
 struct MessageStream {
     transaction: TransactionHeader,
     /// The last announcement of each table, by its id.
-    announcements: BTreeMap<u32, Announcement>,
+    sent_schemas: BTreeMap<u32, SchemaMessages>,
     pending: Vec<Output>,
     pending_bytes: usize,
     scratch: BytesMut,
@@ -267,9 +267,9 @@ impl MessageStream {
     }
 
     /// Sends the announcements of a relation, unless the consumer has them all.
-    fn announce(&mut self, cached: &mut CachedRelation) {
+    fn push_schema_messages(&mut self, cached: &mut CachedRelation) {
         let announcements = &cached.relation.announcements;
-        let is_known = |announcement: &Announcement| self.announcements.get(&announcement.table) == Some(announcement);
+        let is_known = |announcement: &SchemaMessages| self.sent_schemas.get(&announcement.table) == Some(announcement);
         if std::mem::replace(&mut cached.is_announced, true) || announcements.iter().all(is_known) {
             return;
         }
@@ -280,7 +280,7 @@ impl MessageStream {
                 let xid = self.transaction.xid;
                 self.pending.push(Output::Message { lsn: Lsn::default(), xid, data, ends_transaction: false });
             }
-            self.announcements.insert(announcement.table, announcement.clone());
+            self.sent_schemas.insert(announcement.table, announcement.clone());
         }
     }
 }

@@ -50,7 +50,7 @@ fn publishes(publication: &Publication, operation: Operation) -> bool {
 
 /// The Type and Relation messages that announce one version of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Announcement {
+pub(crate) struct SchemaMessages {
     /// The table's id.
     pub table: u32,
     version: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Announcement {
 
 struct SentColumn {
     /// The column's position in the table that stores the rows.
-    at: usize,
+    position: usize,
     column_type: ColumnType,
     is_identity: bool,
 }
@@ -74,7 +74,7 @@ struct ReplicaIdentity {
 
 impl ReplicaIdentity {
     /// Returns the identity of `owner`, which is `table` or a partitioned ancestor of it.
-    fn of(owner: &TableDescriptor, table: &TableDescriptor) -> Self {
+    fn for_table(owner: &TableDescriptor, table: &TableDescriptor) -> Self {
         let is_full = owner.has_full_replica_identity();
         let columns = match is_full {
             true => owner.visible().map(|(at, _)| at).collect(),
@@ -85,17 +85,17 @@ impl ReplicaIdentity {
     }
 
     /// Returns the letter that precedes an old row.
-    fn letter(&self) -> char {
+    fn old_tuple_tag(&self) -> char {
         if self.is_full { 'O' } else { 'K' }
     }
 }
 
 /// A table as the consumer's publications present it.
-pub(crate) struct Relation {
+pub(crate) struct PublishedRelation {
     /// The oid under which changes are sent: the table's own, or that of a partitioned ancestor.
     pub oid: u32,
     /// What must precede the table's first change: the announcement of that ancestor, if any, and its own.
-    pub announcements: Vec<Announcement>,
+    pub announcements: Vec<SchemaMessages>,
     /// Each operation that is sent, with its row filters. A row must pass one of them, if there are any.
     operations: Vec<(Operation, Vec<Expression>)>,
     codec: TableCodec,
@@ -105,7 +105,7 @@ pub(crate) struct Relation {
     old_columns: Vec<bool>,
 }
 
-impl Relation {
+impl PublishedRelation {
     /// Returns `None` if none of the publications called `names` includes the table. Fails with 42704 if one of them
     /// does not exist, and with 0A000 if they have different column lists for the table.
     pub fn new(
@@ -114,7 +114,7 @@ impl Relation {
         names: &[String],
         settings: &OutputSettings,
     ) -> SqlResult<Option<Self>> {
-        let inclusions = inclusions(catalog, table, names)?;
+        let inclusions = including_publications(catalog, table, names)?;
         let is_target =
             |ancestor: &&Table| inclusions.iter().any(|(_, inclusion)| inclusion.published_as.id == ancestor.id);
         let Some(target) = catalog.upwards(table.id).filter(is_target).last() else { return Ok(None) };
@@ -128,9 +128,9 @@ impl Relation {
             }
         }
         // A consumer knows the identity of the table that the messages name, so a partition's own comes second.
-        let mut identity = ReplicaIdentity::of(target, table);
+        let mut identity = ReplicaIdentity::for_table(target, table);
         if identity.columns.is_empty() {
-            identity = ReplicaIdentity::of(table, table);
+            identity = ReplicaIdentity::for_table(table, table);
         }
         let filtered = operations.iter().flat_map(|(_, filters)| filters).flat_map(Expression::columns);
         filtered.chain(identity.columns.iter().copied()).for_each(|at| old_columns[at] = true);
@@ -139,17 +139,18 @@ impl Relation {
         let sent = |name: &&str| {
             let at = table.place_of(name)?;
             Ok(SentColumn {
-                at,
+                position: at,
                 column_type: table.columns[at].column_type,
                 is_identity: identity.columns.contains(&at),
             })
         };
         let columns = listed.iter().map(sent).collect::<SqlResult<_>>()?;
         let announced = [target].into_iter().chain(Some(table).filter(|table| table.id != target.id));
-        let announcements = announced.map(|announced_table| announcement(catalog, announced_table, &listed, settings));
+        let announcements =
+            announced.map(|announced_table| build_schema_messages(catalog, announced_table, &listed, settings));
         let announcements = announcements.collect::<SqlResult<_>>()?;
         let (oid, codec) = (oids::of(target.id), TableCodec::new(table));
-        Ok(Some(Relation { oid, announcements, operations, codec, columns, identity, old_columns }))
+        Ok(Some(PublishedRelation { oid, announcements, operations, codec, columns, identity, old_columns }))
     }
 
     /// Returns true if a TRUNCATE of the table is sent. That of a partition which is published as its ancestor is not.
@@ -170,8 +171,8 @@ impl Relation {
             _ => Operation::Update,
         };
         let Some(filters) = self.filters(operation) else { return Ok(None) };
-        let old = self.passing_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
-        let new = self.passing_row(change.new.as_ref(), None, filters)?;
+        let old = self.decode_and_filter_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
+        let new = self.decode_and_filter_row(change.new.as_ref(), None, filters)?;
         let (relation_id, identity) = (self.oid, &self.identity);
         Ok(Some(match (old, new) {
             (None, Some(new)) => Message::Insert { relation_id, tuple: self.tuple(&new, false, values)? },
@@ -181,19 +182,21 @@ impl Relation {
                     relation_id,
                     old_tuple: if has_old { Some(self.tuple(&old, true, values)?) } else { None },
                     new_tuple: self.tuple(&new, false, values)?,
-                    key_type: Some(identity.letter()),
+                    key_type: Some(identity.old_tuple_tag()),
                 }
             }
-            (Some(old), None) if identity.is_full || !identity.columns.is_empty() => {
-                Message::Delete { relation_id, old_tuple: self.tuple(&old, true, values)?, key_type: identity.letter() }
-            }
+            (Some(old), None) if identity.is_full || !identity.columns.is_empty() => Message::Delete {
+                relation_id,
+                old_tuple: self.tuple(&old, true, values)?,
+                key_type: identity.old_tuple_tag(),
+            },
             _ => return Ok(None),
         }))
     }
 
     /// Decodes the `wanted_columns` columns of a row. Returns `None` if there is no row, or it passes none of the
     /// filters.
-    fn passing_row(
+    fn decode_and_filter_row(
         &self,
         stored: Option<&(Bytes, Bytes)>,
         wanted_columns: Option<&[bool]>,
@@ -216,7 +219,7 @@ impl Relation {
         for column in &self.columns {
             tuple.columns.push(match is_old && !column.is_identity {
                 true => ColumnData::null(),
-                false => values.column(&row[column.at], column.column_type)?,
+                false => values.column(&row[column.position], column.column_type)?,
             });
         }
         Ok(tuple)
@@ -224,7 +227,7 @@ impl Relation {
 }
 
 /// Returns those of the publications called `names` that include the table, and how they do.
-fn inclusions<'a>(
+fn including_publications<'a>(
     catalog: &'a CatalogSnapshot,
     table: &Table,
     names: &[String],
@@ -276,30 +279,30 @@ fn column_list<'a>(
 }
 
 /// Returns the announcement of a table with the columns called `listed`.
-fn announcement(
+fn build_schema_messages(
     catalog: &CatalogSnapshot,
     table: &Table,
     listed: &[&str],
     settings: &OutputSettings,
-) -> SqlResult<Announcement> {
-    let (identity, mut messages, mut columns) = (ReplicaIdentity::of(table, table), Vec::new(), Vec::new());
+) -> SqlResult<SchemaMessages> {
+    let (identity, mut messages, mut columns) = (ReplicaIdentity::for_table(table, table), Vec::new(), Vec::new());
     for (at, column) in table.visible().filter(|(_, column)| listed.contains(&column.name.as_str())) {
         let (pg_type, flags) = (column.column_type.pg_type, u8::from(identity.columns.contains(&at)));
         if pg_type.oid() >= FIRST_ANNOUNCED_TYPE {
             messages.push(type_message(catalog, pg_type, settings)?);
         }
-        let name = settings.name(&column.name)?.to_owned();
+        let name = settings.check_name_encoding(&column.name)?.to_owned();
         columns.push(ColumnInfo::new(flags, name, pg_type.oid(), column.column_type.type_mod));
     }
     messages.push(Message::Relation {
         relation_id: oids::of(table.id),
-        namespace: settings.name(&table.schema)?.into(),
-        relation_name: settings.name(&table.name)?.into(),
+        namespace: settings.check_name_encoding(&table.schema)?.into(),
+        relation_name: settings.check_name_encoding(&table.name)?.into(),
         replica_identity: table.replica_identity_letter().as_bytes()[0],
         columns,
     });
     let messages = messages.iter().map(|message| pg_walstream::encode_message_to_bytes(message, 1).freeze()).collect();
-    Ok(Announcement { table: table.id, version: table.version, messages })
+    Ok(SchemaMessages { table: table.id, version: table.version, messages })
 }
 
 /// Returns the Type message of a column's type. For a domain it has the name of the base type.
@@ -310,6 +313,11 @@ fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSet
         Some(id) => catalog.object(id).map(|object| &*object.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
         None => oids::namespace_name(row.namespace),
     };
-    let namespace = settings.name(schema.filter(|name| *name != PG_CATALOG).unwrap_or_default())?.to_owned();
-    Ok(Message::Type { type_id: pg_type.oid(), namespace, type_name: settings.name(row.name)?.to_owned() })
+    let namespace =
+        settings.check_name_encoding(schema.filter(|name| *name != PG_CATALOG).unwrap_or_default())?.to_owned();
+    Ok(Message::Type {
+        type_id: pg_type.oid(),
+        namespace,
+        type_name: settings.check_name_encoding(row.name)?.to_owned(),
+    })
 }

@@ -24,7 +24,7 @@ use table::spill::SpillSpace;
 
 use crate::{
     changes::{self, Write},
-    lsn::end_before,
+    lsn::last_ts_before_ms,
     relation::publications_named,
     sorted_writes::{CommitId, WriteSorter},
 };
@@ -53,7 +53,7 @@ pub struct ChangeSource {
 pub(crate) struct CatalogVersion {
     pub catalog: CatalogSnapshot,
     /// The storage ids of the tables that have rows and are in some publication.
-    published: BTreeSet<u32>,
+    published_storage_ids: BTreeSet<u32>,
 }
 
 impl CatalogVersion {
@@ -61,16 +61,16 @@ impl CatalogVersion {
         let publications = Vec::from_iter(catalog.publications().map(|(object, _)| object));
         let is_published =
             |table: &&Table| publications.iter().any(|publication| catalog.inclusion(publication, table.id).is_some());
-        let published = publishable(&catalog).filter(is_published).map(|table| table.storage_id).collect();
-        Arc::new(CatalogVersion { catalog, published })
+        let published = publishable_tables(&catalog).filter(is_published).map(|table| table.storage_id).collect();
+        Arc::new(CatalogVersion { catalog, published_storage_ids: published })
     }
 }
 
-fn publishable(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
+fn publishable_tables(catalog: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
     catalog.tables().filter(|table| table.is_publishable() && table.family.partitioned_by.is_none())
 }
 
-fn rows_of(storage_id: u32) -> KeyRange {
+fn table_row_range(storage_id: u32) -> KeyRange {
     index_range(SQL_KEYSPACE, storage_id, PRIMARY_INDEX)
 }
 
@@ -81,32 +81,32 @@ pub(crate) struct FeedCursor {
     /// The published tables at `since`.
     pub version: Arc<CatalogVersion>,
     /// A catalog at or before `since`. It may have changes of temporary tables that `version` lacks.
-    latest: CatalogSnapshot,
+    latest_catalog: CatalogSnapshot,
 }
 
 impl FeedCursor {
     /// Loads the catalog at `since`. Fails with 72000 if garbage collection has passed that timestamp.
     pub async fn new(source: &ChangeSource, since: Timestamp) -> SqlResult<Self> {
         let latest = store::load_past(&source.client.begin_at(since)).await?.of_database(source.database);
-        Ok(FeedCursor { since, version: CatalogVersion::new(latest.clone()), latest })
+        Ok(FeedCursor { since, version: CatalogVersion::new(latest.clone()), latest_catalog: latest })
     }
 }
 
 /// The commits of one interval.
-pub(crate) struct Step {
+pub(crate) struct DecodingStep {
     /// The end of the interval, inclusive. `writes` may end with later commits, which are incomplete.
     pub until: Timestamp,
     pub writes: WriteSorter,
     /// The schema changes that the reader has not reached yet, each with the catalog after it.
     versions: VecDeque<(CommitId, Arc<CatalogVersion>)>,
     /// The newest catalog that was read, and its commit timestamp.
-    latest: (Timestamp, CatalogSnapshot),
+    latest_catalog: (Timestamp, CatalogSnapshot),
     /// By storage id, the transactions that wrote a table while it was published, and have committed afterwards.
     late_commits: BTreeMap<u32, BTreeSet<CommitId>>,
     volume: StepVolume,
 }
 
-impl Step {
+impl DecodingStep {
     /// Reads the commits after `cursor`, up to `until` or an earlier timestamp that bounds the step's size.
     ///
     /// Fails with 42704 if a table was written while one of `publications` did not exist, and with 53100 if the disk
@@ -116,11 +116,11 @@ impl Step {
         cursor: &FeedCursor,
         until: Timestamp,
         publications: &[String],
-    ) -> SqlResult<Step> {
-        let (client, mut step) = (&source.client, Step::new(source, cursor, until));
+    ) -> SqlResult<DecodingStep> {
+        let (client, mut step) = (&source.client, DecodingStep::new(source, cursor, until));
         let has_publications = publications_named(&cursor.version.catalog, publications).is_ok();
         if !has_publications || !step.read_writes(source, cursor, Some(past::version_range())).await? {
-            step = Step::new(source, cursor, until);
+            step = DecodingStep::new(source, cursor, until);
             step.read_catalogs(client, cursor.since).await?;
             step.check_publications(client, cursor, publications).await?;
             step.read_writes(source, cursor, None).await?;
@@ -130,9 +130,9 @@ impl Step {
     }
 
     fn new(source: &ChangeSource, cursor: &FeedCursor, until: Timestamp) -> Self {
-        let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest.clone()));
+        let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest_catalog.clone()));
         let (versions, late_commits, volume) = Default::default();
-        Step { until, writes, versions, latest, late_commits, volume }
+        DecodingStep { until, writes, versions, latest_catalog: latest, late_commits, volume }
     }
 
     /// Reads the notes and the rows of the published tables. Gives up and returns false at a change in `unchanged`.
@@ -146,7 +146,9 @@ impl Step {
         let always = unchanged.iter().cloned().chain([decoding_notes::range(source.database)]);
         intervals.entry((cursor.since, self.until)).or_default().extend(always);
         for ((since, until), ranges) in intervals {
-            let Some(mut scan) = feed(&source.client, ranges, since, until.min(self.until), true) else { continue };
+            let Some(mut scan) = start_feed_scan(&source.client, ranges, since, until.min(self.until), true) else {
+                continue;
+            };
             while let Some(page) = scan.next_page().await? {
                 if unchanged.as_ref().is_some_and(|range| page.iter().any(|change| range.contains(&change.key))) {
                     return Ok(false);
@@ -162,11 +164,13 @@ impl Step {
             // If the table was published again before a commit, its rows have been read already.
             commits.retain(|commit| {
                 let earlier = self.versions.iter().rfind(|(version, _)| version.commit_ts < commit.commit_ts);
-                !earlier.map_or(&cursor.version, |(_, version)| version).published.contains(&storage_id)
+                !earlier.map_or(&cursor.version, |(_, version)| version).published_storage_ids.contains(&storage_id)
             });
             let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
             let (since, until) = (first.commit_ts.prev(), last.commit_ts.min(self.until));
-            let Some(mut scan) = feed(client, vec![rows_of(storage_id)], since, until, true) else { continue };
+            let Some(mut scan) = start_feed_scan(client, vec![table_row_range(storage_id)], since, until, true) else {
+                continue;
+            };
             while let Some(page) = scan.next_page().await? {
                 let mut late = page.iter().filter(|change| commits.contains(&CommitId::of(change)));
                 late.try_for_each(|change| self.add(change))?;
@@ -187,13 +191,15 @@ impl Step {
         }
         self.writes.push(commit, &writes)?;
         if let Some(middle_ms) = self.volume.add(change) {
-            self.until = self.until.min(end_before(middle_ms + 1));
+            self.until = self.until.min(last_ts_before_ms(middle_ms + 1));
         }
         Ok(())
     }
 
     async fn read_catalogs(&mut self, client: &Client, since: Timestamp) -> SqlResult<()> {
-        let Some(mut scan) = feed(client, vec![past::version_range()], since, self.until, false) else { return Ok(()) };
+        let Some(mut scan) = start_feed_scan(client, vec![past::version_range()], since, self.until, false) else {
+            return Ok(());
+        };
         let mut commits = BTreeMap::<u64, Vec<CommitId>>::new();
         while let Some(page) = scan.next_page().await? {
             for change in &page {
@@ -201,21 +207,21 @@ impl Step {
                 if commits.len() > MAX_SCHEMA_MILLISECONDS
                     && let Some((last_ms, _)) = commits.pop_last()
                 {
-                    self.until = self.until.min(end_before(last_ms));
+                    self.until = self.until.min(last_ts_before_ms(last_ms));
                 }
             }
         }
         for (unix_ms, mut commits) in commits {
             if self.versions.len() >= MAX_CATALOGS {
-                self.until = end_before(unix_ms);
+                self.until = last_ts_before_ms(unix_ms);
                 break;
             }
             commits.sort_unstable();
             for commit in commits {
-                if past::advance(&client.begin_at(commit.commit_ts), &mut self.latest.1).await? {
-                    self.versions.push_back((commit, CatalogVersion::new(self.latest.1.clone())));
+                if past::advance(&client.begin_at(commit.commit_ts), &mut self.latest_catalog.1).await? {
+                    self.versions.push_back((commit, CatalogVersion::new(self.latest_catalog.1.clone())));
                 }
-                self.latest.0 = commit.commit_ts;
+                self.latest_catalog.0 = commit.commit_ts;
             }
         }
         Ok(())
@@ -229,11 +235,11 @@ impl Step {
         for (at, (since, version)) in periods.iter().enumerate() {
             let Some(error) = publications_named(&version.catalog, names).err() else { continue };
             let until = periods.get(at + 1).map_or(self.until, |(next, _)| next.prev());
-            let ranges = publishable(&version.catalog).map(|table| table.rows()).collect();
-            let Some(mut scan) = feed(client, ranges, *since, until, false) else { continue };
+            let ranges = publishable_tables(&version.catalog).map(|table| table.rows()).collect();
+            let Some(mut scan) = start_feed_scan(client, ranges, *since, until, false) else { continue };
             while let Some(page) = scan.next_page().await? {
                 if !page.is_empty() {
-                    self.until = end_before(since.physical_ms());
+                    self.until = last_ts_before_ms(since.physical_ms());
                     return if self.until > cursor.since { Ok(()) } else { Err(error) };
                 }
             }
@@ -248,17 +254,18 @@ impl Step {
         version.map(|(_, version)| cursor.version = version).is_some()
     }
 
-    /// Moves `cursor` to the end of the step. Returns true if its catalog has changed since [`Step::reach`].
+    /// Moves `cursor` to the end of the step. Returns true if its catalog has changed since [`DecodingStep::reach`].
     pub fn finish(mut self, cursor: &mut FeedCursor) -> bool {
         let has_changed = self.reach(CommitId { commit_ts: self.until, start_ts: Timestamp::MAX }, cursor);
         cursor.since = self.until;
-        cursor.latest = if self.latest.0 <= self.until { self.latest.1 } else { cursor.version.catalog.clone() };
+        cursor.latest_catalog =
+            if self.latest_catalog.0 <= self.until { self.latest_catalog.1 } else { cursor.version.catalog.clone() };
         has_changed
     }
 }
 
 /// Starts a scan of the change feed. Returns `None` if there is nothing to read.
-fn feed(
+fn start_feed_scan(
     client: &Client,
     mut ranges: Vec<KeyRange>,
     since: Timestamp,
@@ -278,18 +285,19 @@ fn published_intervals(
 ) -> BTreeMap<(Timestamp, Timestamp), Vec<KeyRange>> {
     let mut intervals = BTreeMap::<_, Vec<KeyRange>>::new();
     let mut close = |storage_id: u32, since: Timestamp, until: Timestamp| {
-        intervals.entry((since, until)).or_default().push(rows_of(storage_id));
+        intervals.entry((since, until)).or_default().push(table_row_range(storage_id));
     };
-    let mut open = BTreeMap::from_iter(cursor.version.published.iter().map(|storage_id| (*storage_id, cursor.since)));
+    let mut open =
+        BTreeMap::from_iter(cursor.version.published_storage_ids.iter().map(|storage_id| (*storage_id, cursor.since)));
     for (CommitId { commit_ts, .. }, after) in versions {
         open.retain(|storage_id, since| {
-            let stays = after.published.contains(storage_id);
+            let stays = after.published_storage_ids.contains(storage_id);
             if !stays {
                 close(*storage_id, *since, *commit_ts);
             }
             stays
         });
-        for storage_id in &after.published {
+        for storage_id in &after.published_storage_ids {
             open.entry(*storage_id).or_insert(*commit_ts);
         }
     }
@@ -324,13 +332,16 @@ mod tests {
     use super::*;
 
     fn version(published: &[u32]) -> Arc<CatalogVersion> {
-        Arc::new(CatalogVersion { catalog: CatalogSnapshot::default(), published: published.iter().copied().collect() })
+        Arc::new(CatalogVersion {
+            catalog: CatalogSnapshot::default(),
+            published_storage_ids: published.iter().copied().collect(),
+        })
     }
 
     #[test]
     fn a_table_is_read_while_it_is_published() {
         let first = version(&[100, 102]);
-        let cursor = FeedCursor { since: Timestamp(10), version: first, latest: CatalogSnapshot::default() };
+        let cursor = FeedCursor { since: Timestamp(10), version: first, latest_catalog: CatalogSnapshot::default() };
         let at = |ts| CommitId { commit_ts: Timestamp(ts), start_ts: Timestamp(1) };
         let versions = VecDeque::from([
             (at(20), version(&[100, 101, 103])),

@@ -27,7 +27,7 @@ pub struct OutputSettings {
 
 impl OutputSettings {
     /// Returns `name` for a message. Fails with 0A000 if it would need conversion, since the encoder takes only UTF-8.
-    pub(crate) fn name<'a>(&self, name: &'a str) -> SqlResult<&'a str> {
+    pub(crate) fn check_name_encoding<'a>(&self, name: &'a str) -> SqlResult<&'a str> {
         match self.encoding.converts() && !name.is_ascii() {
             true => {
                 Err(SqlError::unsupported(format!("logical decoding of the name \"{name}\" in this client encoding"))
@@ -39,21 +39,21 @@ impl OutputSettings {
 }
 
 /// The objects that values of `regclass` and its kin can name. They are loaded for the first such value.
-struct ObjectNames {
+struct LazyAnalyzerCatalog {
     catalog: CatalogSnapshot,
-    loaded: Option<Arc<AnalyzerCatalog>>,
+    analyzer_catalog: Option<Arc<AnalyzerCatalog>>,
 }
 
-impl ObjectNames {
+impl LazyAnalyzerCatalog {
     fn get(&mut self) -> SqlResult<&Arc<AnalyzerCatalog>> {
-        let names = match self.loaded.take() {
+        let names = match self.analyzer_catalog.take() {
             Some(names) => names,
             None => {
                 let types = PgType::all().filter(|row| row.pg_type.is_named()).map(|row| row.name);
                 analyzer_catalog::of(&Vec::from_iter(types).join(" "), &self.catalog)?
             }
         };
-        Ok(self.loaded.insert(names))
+        Ok(self.analyzer_catalog.insert(names))
     }
 }
 
@@ -70,7 +70,7 @@ fn has_oid(value: &Value) -> bool {
 pub(crate) struct ValueWriter {
     pub settings: OutputSettings,
     is_binary: bool,
-    names: ObjectNames,
+    names: LazyAnalyzerCatalog,
     text: String,
     binary: BytesMut,
     /// The spare room from which the columns are cut.
@@ -80,13 +80,14 @@ pub(crate) struct ValueWriter {
 impl ValueWriter {
     /// Creates a writer of values in binary or text format. `catalog` provides the names of types and other objects.
     pub fn new(settings: OutputSettings, is_binary: bool, catalog: CatalogSnapshot) -> Self {
-        let (names, (text, binary, buffer)) = (ObjectNames { catalog, loaded: None }, Default::default());
+        let (names, (text, binary, buffer)) =
+            (LazyAnalyzerCatalog { catalog, analyzer_catalog: None }, Default::default());
         ValueWriter { settings, is_binary, names, text, binary, buffer }
     }
 
     /// Sets the catalog whose objects the following values may name.
     pub fn set_catalog(&mut self, catalog: CatalogSnapshot) {
-        self.names = ObjectNames { catalog, loaded: None };
+        self.names = LazyAnalyzerCatalog { catalog, analyzer_catalog: None };
     }
 
     /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.

@@ -15,8 +15,8 @@ use replication::{
 use session::Session;
 
 use super::{
-    batch::{ApplyError, Batch},
-    mapping::{self, Mapping},
+    batch::{ApplyBatch, ApplyError},
+    mapping::{self, RelationMapping},
 };
 
 /// The text that `pg_stat_activity` and the views of locks show for a worker.
@@ -28,18 +28,18 @@ const BATCH_CHANGES: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Applier {
     /// The tables that follow the stream, by id, each with the lowest commit LSN that its first copy lacks.
-    tables: BTreeMap<u32, Lsn>,
+    table_start_lsns: BTreeMap<u32, Lsn>,
     /// The catalog that `mappings` are made from.
     catalog: Arc<CatalogSnapshot>,
     /// By the id of the remote table. The mapping is `None` if the local table does not follow the stream.
-    mappings: BTreeMap<u32, (Arc<RemoteRelation>, Option<Arc<Mapping>>)>,
+    mappings: BTreeMap<u32, (Arc<RemoteRelation>, Option<Arc<RelationMapping>>)>,
     /// The number of rows that were not found: in the open transaction, and in committed ones.
     missing_rows: (u64, u64),
 }
 
 impl Applier {
     pub fn new(tables: BTreeMap<u32, Lsn>) -> Self {
-        Applier { tables, ..Applier::default() }
+        Applier { table_start_lsns: tables, ..Applier::default() }
     }
 
     /// Notes that the open transaction has committed.
@@ -73,22 +73,26 @@ impl Applier {
     }
 
     /// Returns the mapping of a remote table; `None` if its changes that commit at `lsn` are not to be applied.
-    fn mapping(&mut self, remote: &Arc<RemoteRelation>, lsn: Lsn) -> SqlResult<Option<Arc<Mapping>>> {
+    fn mapping(&mut self, remote: &Arc<RemoteRelation>, lsn: Lsn) -> SqlResult<Option<Arc<RelationMapping>>> {
         let mapping = match self.mappings.get(&remote.id).filter(|(candidate, _)| Arc::ptr_eq(candidate, remote)) {
             Some((_, mapping)) => mapping.clone(),
             None => {
                 let table = replication::subscription::local_table(&self.catalog, &remote.schema, &remote.name)?;
                 // Changes that the first copy includes may have columns that are gone by now.
-                if self.tables.get(&table.id).is_some_and(|first| lsn < *first) {
+                if self.table_start_lsns.get(&table.id).is_some_and(|first| lsn < *first) {
                     return Ok(None);
                 }
-                let new = self.tables.contains_key(&table.id).then(|| Mapping::new(&self.catalog, remote, table));
+                let new = self
+                    .table_start_lsns
+                    .contains_key(&table.id)
+                    .then(|| RelationMapping::new(&self.catalog, remote, table));
                 let mapping = new.transpose()?.map(Arc::new);
                 self.mappings.insert(remote.id, (Arc::clone(remote), mapping.clone()));
                 mapping
             }
         };
-        Ok(mapping.filter(|candidate| self.tables.get(&candidate.table.id).is_some_and(|first| *first <= lsn)))
+        Ok(mapping
+            .filter(|candidate| self.table_start_lsns.get(&candidate.table.id).is_some_and(|first| *first <= lsn)))
     }
 
     /// Applies the changes of remote transactions. After an error the session's transaction must be rolled back.
@@ -120,7 +124,7 @@ impl Applier {
     /// for a table.
     fn apply_rows(&mut self, session: &mut Session, changes: &[(Lsn, &Change)]) -> Result<usize, ApplyError> {
         self.use_catalog(session.snapshot());
-        let mut rows: Vec<(&RowChange, Option<Arc<Mapping>>)> = Vec::new();
+        let mut rows: Vec<(&RowChange, Option<Arc<RelationMapping>>)> = Vec::new();
         let mut used = BTreeMap::new();
         for (lsn, change) in changes.iter().take(BATCH_CHANGES) {
             let Change::Row(row) = change else { break };
@@ -142,7 +146,7 @@ impl Applier {
         }
         let mut locks = Vec::new();
         for (row, mapping) in used.values() {
-            self.check(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
+            self.check_permitted(mapping, row.operation).map_err(|error| ApplyError::of_table(error, row))?;
             locks.extend(
                 self.catalog.with_partitions(mapping.table.id).iter().map(|table| (table.id, Mode::RowExclusive)),
             );
@@ -152,14 +156,14 @@ impl Applier {
         if !session.guard().block_on(Box::pin(session.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
-        let mut batch = Batch::begin(session, &locks)?;
+        let mut batch = ApplyBatch::begin(session, &locks)?;
         let done = batch.apply(&rows)?;
         self.missing_rows.0 += batch.finish()?;
         Ok(done)
     }
 
     /// Fails if the subscription's owner, or a local publication, does not allow an operation on a table.
-    fn check(&self, mapping: &Mapping, operation: Operation) -> SqlResult<()> {
+    fn check_permitted(&self, mapping: &RelationMapping, operation: Operation) -> SqlResult<()> {
         mapping::check_privileges(&self.catalog, &mapping.table, operation)?;
         let mut tables = mapping.destinations.values().filter(|_| operation != Operation::Insert);
         tables.try_for_each(|table| self.catalog.check_replica_identity(table.table(), operation))
@@ -176,7 +180,7 @@ impl Applier {
         let (catalog, mut names) = (session.snapshot(), Vec::new());
         for remote in relations {
             let table = replication::subscription::local_table(&catalog, &remote.schema, &remote.name)?;
-            if self.tables.get(&table.id).is_some_and(|first| *first <= lsn) {
+            if self.table_start_lsns.get(&table.id).is_some_and(|first| *first <= lsn) {
                 mapping::check_privileges(&catalog, table, Operation::Truncate)?;
                 let only = if table.family.partitioned_by.is_some() { "" } else { "ONLY " };
                 names.push(format!("{only}{}.{}", identifier(&table.schema), identifier(&table.name)));

@@ -39,7 +39,7 @@ use table::{
 
 use super::{
     apply::LABEL,
-    mapping::{Access, ColumnDefault, Destination, Mapping},
+    mapping::{ColumnDefault, Destination, LookupMethod, RelationMapping},
 };
 
 /// The maximum number of characters of a value in an error message.
@@ -61,7 +61,7 @@ impl From<SqlError> for ApplyError {
 }
 
 impl ApplyError {
-    fn during(error: SqlError, message_type: &str, schema: &str, name: &str) -> Self {
+    fn with_context(error: SqlError, message_type: &str, schema: &str, name: &str) -> Self {
         let change =
             format!(" during message type \"{message_type}\" for replication target relation \"{schema}.{name}\"");
         ApplyError { error, change: Some(change) }
@@ -74,7 +74,7 @@ impl ApplyError {
             Operation::Update => "UPDATE",
             Operation::Delete | Operation::Truncate => "DELETE",
         };
-        Self::during(error, message_type, &change.relation.schema, &change.relation.name)
+        Self::with_context(error, message_type, &change.relation.schema, &change.relation.name)
     }
 
     /// Like [`Self::of_table`], and adds the row's replica identity to the error's detail, or all its values if the
@@ -100,7 +100,7 @@ impl ApplyError {
 }
 
 /// A change whose values are parsed, and whose table is known.
-enum Write {
+enum ParsedChange {
     Insert(Row),
     /// The row's identity, and the new value of each remote column; `None` for one that is unchanged.
     Update(Option<Bytes>, Vec<Option<Datum>>),
@@ -110,7 +110,7 @@ enum Write {
 /// The state of a table that the batch writes.
 struct TableWrites {
     destination: Arc<Destination>,
-    pending: PendingKeys,
+    pending_keys: PendingKeys,
     /// For each identity that the batch looks for, unless that is the primary key: how many changes have it, and the
     /// keys of the rows that have or had it.
     candidates: HashMap<Bytes, (usize, Vec<Bytes>)>,
@@ -121,18 +121,18 @@ struct TableWrites {
 /// A row that is to be locked and read, with its table's id.
 type RowLockRequest = (u32, Bytes, RowLockMode);
 
-pub(crate) struct Batch<'a> {
+pub(crate) struct ApplyBatch<'a> {
     session: &'a mut Session,
     guard: StatementGuard,
     reader: Reader,
     /// The transaction that writes the tables that the session's transaction has truncated.
-    filling: Option<Txn>,
+    fill_txn: Option<Txn>,
     constraints: ConstraintState,
     settings: FormatSettings,
     events: EventQueue,
     tables: BTreeMap<u32, TableWrites>,
     /// The newest version of each locked row, by key; `None` if there is no such row.
-    rows: HashMap<Bytes, Option<Row>>,
+    locked_rows: HashMap<Bytes, Option<Row>>,
     missing_rows: u64,
 }
 
@@ -141,12 +141,12 @@ fn visible_values(table: &TableDescriptor, row: &[Datum]) -> SqlResult<Vec<Value
 }
 
 /// Returns the error for a value that the publisher has left out although it is needed.
-fn value_not_sent(description: &str) -> SqlError {
+fn value_not_sent_error(description: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("publisher did not send {description}"))
         .with_hint("Set REPLICA IDENTITY FULL on the published table and its partitions, and copy the row by hand.")
 }
 
-impl<'a> Batch<'a> {
+impl<'a> ApplyBatch<'a> {
     /// Begins a batch for the tables in `locks`, which the session has locked.
     pub fn begin(session: &'a mut Session, locks: &[(u32, Mode)]) -> SqlResult<Self> {
         let guard = session.guard();
@@ -155,12 +155,23 @@ impl<'a> Batch<'a> {
         guard.block_on(Box::pin(session.make_readable(locks, &mut reader)))??;
         let (constraints, settings) = (session.constraint_state(LABEL)?, session.timed_settings());
         let (events, tables, rows) = (EventQueue::new(&constraints.spill), BTreeMap::new(), HashMap::new());
-        Ok(Batch { session, guard, reader, filling, constraints, settings, events, tables, rows, missing_rows: 0 })
+        Ok(ApplyBatch {
+            session,
+            guard,
+            reader,
+            fill_txn: filling,
+            constraints,
+            settings,
+            events,
+            tables,
+            locked_rows: rows,
+            missing_rows: 0,
+        })
     }
 
     /// Applies changes from the beginning of `changes`, and returns their number, which is at least 1. A change without
     /// a mapping is skipped.
-    pub fn apply(&mut self, changes: &[(&RowChange, Option<Arc<Mapping>>)]) -> Result<usize, ApplyError> {
+    pub fn apply(&mut self, changes: &[(&RowChange, Option<Arc<RelationMapping>>)]) -> Result<usize, ApplyError> {
         let (mut writes, mut lock_requests, mut count) = (Vec::with_capacity(changes.len()), Vec::new(), 0);
         for (change, mapping) in changes {
             if let Some(mapping) = mapping {
@@ -176,13 +187,13 @@ impl<'a> Batch<'a> {
             count += 1;
         }
         self.find_candidates(&mut lock_requests)?;
-        self.read(&lock_requests)?;
+        self.lock_and_read(&lock_requests)?;
         for (change, mapping, destination, write) in writes {
-            self.verify_before(&destination, &write)?;
+            self.check_keys_if_needed(&destination, &write)?;
             let written = match write {
-                Write::Insert(row) => self.insert(&destination, row),
-                Write::Update(identity, values) => self.update(mapping, &destination, identity, values),
-                Write::Delete(identity) => self.delete(&destination, identity),
+                ParsedChange::Insert(row) => self.insert(&destination, row),
+                ParsedChange::Update(identity, values) => self.update(mapping, &destination, identity, values),
+                ParsedChange::Delete(identity) => self.delete(&destination, identity),
             };
             written.map_err(|error| ApplyError::of_row(error, change))?;
         }
@@ -198,7 +209,7 @@ impl<'a> Batch<'a> {
                 .filter(|(_, rows)| *rows > 0)
                 .for_each(|(counter, rows)| self.reader.wrote(counter, table.destination.table(), rows));
         }
-        let Batch { session, guard, filling, events, missing_rows, .. } = self;
+        let ApplyBatch { session, guard, fill_txn: filling, events, missing_rows, .. } = self;
         gateway::thread::block_on(Box::pin(session.commit_filling(filling)))??;
         guard.block_on(Box::pin(session.run_deferred(LABEL, events)))??;
         Ok(missing_rows)
@@ -208,13 +219,13 @@ impl<'a> Batch<'a> {
         let table = destination.table();
         self.tables.entry(table.id).or_insert_with(|| TableWrites {
             destination: Arc::clone(destination),
-            pending: PendingKeys::new(self.reader.is_unpublished(table.storage_id)),
+            pending_keys: PendingKeys::new(self.reader.is_unpublished(table.storage_id)),
             candidates: HashMap::new(),
             counts: [0; 3],
         })
     }
 
-    fn datum(&self, mapping: &Mapping, input: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
+    fn parse_datum(&self, mapping: &RelationMapping, input: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         match mapping.name_parser.as_ref().filter(|names| names.handles(column_type)) {
             Some(names) => names.parse(input, column_type, &self.session.shared_session_snapshot()),
             None => text::parse(input, column_type, &self.settings),
@@ -222,14 +233,14 @@ impl<'a> Batch<'a> {
     }
 
     /// Parses a tuple's values as those of the local columns. An unchanged value becomes `None`.
-    fn values(&self, mapping: &Mapping, tuple: &[ColumnData]) -> SqlResult<Vec<Option<Datum>>> {
+    fn parse_tuple(&self, mapping: &RelationMapping, tuple: &[ColumnData]) -> SqlResult<Vec<Option<Datum>>> {
         let value = |(data, at): (&ColumnData, &usize)| {
             let column = &mapping.table.columns[*at];
             match data.data_type {
                 b'u' => Ok(None),
                 b'n' => Ok(Some(Datum::Null)),
                 b't' => self
-                    .datum(mapping, &data.raw_bytes(), column.column_type)
+                    .parse_datum(mapping, &data.raw_bytes(), column.column_type)
                     .map(Some)
                     .map_err(|error| error.with_place(format!("column \"{}\"", column.name))),
                 _ => {
@@ -240,22 +251,22 @@ impl<'a> Batch<'a> {
         tuple.iter().zip(&mapping.positions).map(value).collect()
     }
 
-    fn parse(&mut self, change: &RowChange, mapping: &Mapping) -> SqlResult<(Arc<Destination>, Write)> {
-        let new = change.new.as_deref().map(|tuple| self.values(mapping, tuple)).transpose()?.unwrap_or_default();
+    fn parse(&mut self, change: &RowChange, mapping: &RelationMapping) -> SqlResult<(Arc<Destination>, ParsedChange)> {
+        let new = change.new.as_deref().map(|tuple| self.parse_tuple(mapping, tuple)).transpose()?.unwrap_or_default();
         let mut named_row = vec![Datum::Null; mapping.table.columns.len()];
         if change.operation == Operation::Insert {
             // PostgreSQL leaves an unchanged long value out when a row filter turns an update into an insert.
             for (value, at) in new.into_iter().zip(&mapping.positions) {
                 let name = &mapping.table.columns[*at].name;
-                named_row[*at] =
-                    value.ok_or_else(|| value_not_sent(&format!("the value of column \"{name}\" of a new row")))?;
+                named_row[*at] = value
+                    .ok_or_else(|| value_not_sent_error(&format!("the value of column \"{name}\" of a new row")))?;
             }
             self.fill_defaults(mapping, &mut named_row)?;
             let destination = self.route(mapping, &named_row)?;
             let row = destination.convert(named_row);
-            return Ok((destination, Write::Insert(row)));
+            return Ok((destination, ParsedChange::Insert(row)));
         }
-        let old = change.old.as_deref().map(|tuple| self.values(mapping, tuple)).transpose()?;
+        let old = change.old.as_deref().map(|tuple| self.parse_tuple(mapping, tuple)).transpose()?;
         let identifying = old.as_ref().unwrap_or(&new);
         for (value, at) in identifying.iter().zip(&mapping.positions) {
             named_row[*at] = value.clone().unwrap_or_default();
@@ -264,24 +275,27 @@ impl<'a> Batch<'a> {
         let locator = destination.locator.as_ref().map_err(Clone::clone)?;
         let is_left_out = |(value, at): (&Option<Datum>, &usize)| value.is_none() && locator.columns.contains(at);
         // A partition may have a narrower identity than the table under whose name it is published.
-        let lacks_old_row = old.is_none() && change.relation.has_full_identity && locator.access == Access::Scan;
+        let lacks_old_row = old.is_none() && change.relation.has_full_identity && locator.access == LookupMethod::Scan;
         if lacks_old_row || identifying.iter().zip(&destination.positions).any(is_left_out) {
-            return Err(value_not_sent("the old values that identify a row"));
+            return Err(value_not_sent_error("the old values that identify a row"));
         }
         let identity = destination.identity(&destination.convert(named_row), &self.settings)?;
-        let write =
-            if change.operation == Operation::Update { Write::Update(identity, new) } else { Write::Delete(identity) };
+        let write = if change.operation == Operation::Update {
+            ParsedChange::Update(identity, new)
+        } else {
+            ParsedChange::Delete(identity)
+        };
         Ok((destination, write))
     }
 
-    fn fill_defaults(&mut self, mapping: &Mapping, row: &mut [Datum]) -> SqlResult<()> {
+    fn fill_defaults(&mut self, mapping: &RelationMapping, row: &mut [Datum]) -> SqlResult<()> {
         for (at, default) in &mapping.defaults {
             row[*at] = match default {
                 ColumnDefault::Expression(expression) => expression.eval(&[], &SessionEvaluator::new(self.session))?,
                 ColumnDefault::Sequence(sequence) => {
                     let drawn = self.guard.block_on(Box::pin(self.session.backend().sequences.next(sequence, 1)))??;
                     let number = drawn.first().map(i64::to_string).unwrap_or_default();
-                    self.datum(mapping, &Bytes::from(number), mapping.table.columns[*at].column_type)?
+                    self.parse_datum(mapping, &Bytes::from(number), mapping.table.columns[*at].column_type)?
                 }
             };
         }
@@ -289,7 +303,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the table that stores a row of the mapping's table. Fails with 23514 if no partition accepts it.
-    fn route(&mut self, mapping: &Mapping, named_row: &[Datum]) -> SqlResult<Arc<Destination>> {
+    fn route(&mut self, mapping: &RelationMapping, named_row: &[Datum]) -> SqlResult<Arc<Destination>> {
         let mut oid = catalog::oids::of(mapping.table.id);
         if let Some((names, router)) = &mapping.router {
             let values = visible_values(&mapping.table, named_row)?;
@@ -305,20 +319,24 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds the row that a write needs to `requests`, or notes that its key must be looked for.
-    fn plan_read(&mut self, destination: &Arc<Destination>, write: &Write, requests: &mut Vec<RowLockRequest>) {
+    fn plan_read(&mut self, destination: &Arc<Destination>, write: &ParsedChange, requests: &mut Vec<RowLockRequest>) {
         let table = destination.table();
         match write {
-            Write::Insert(row) if table.primary_key.is_some() && table.key.iter().all(|at| !row[*at].is_null()) => {
+            ParsedChange::Insert(row)
+                if table.primary_key.is_some() && table.key.iter().all(|at| !row[*at].is_null()) =>
+            {
                 // An error in the key is reported when the row is written.
                 requests
                     .extend(destination.target.codec.key(row).ok().map(|key| (table.id, key, RowLockMode::KeyWrite)));
             }
-            Write::Update(Some(identity), _) | Write::Delete(Some(identity)) => match &destination.locator {
-                Ok(locator) if locator.access == Access::PrimaryKey => {
-                    requests.push((table.id, identity.clone(), first_lock_mode(table)));
+            ParsedChange::Update(Some(identity), _) | ParsedChange::Delete(Some(identity)) => {
+                match &destination.locator {
+                    Ok(locator) if locator.access == LookupMethod::PrimaryKey => {
+                        requests.push((table.id, identity.clone(), first_lock_mode(table)));
+                    }
+                    _ => self.table(destination).candidates.entry(identity.clone()).or_default().0 += 1,
                 }
-                _ => self.table(destination).candidates.entry(identity.clone()).or_default().0 += 1,
-            },
+            }
             _ => {}
         }
     }
@@ -330,7 +348,7 @@ impl<'a> Batch<'a> {
             let (destination, candidates) = (&table_batch.destination, &mut table_batch.candidates);
             let (table, target) = (destination.table(), &destination.target);
             let txn = self.reader.txn(table.storage_id);
-            if let Ok(Access::Index(index)) = destination.locator.as_ref().map(|locator| locator.access) {
+            if let Ok(LookupMethod::Index(index)) = destination.locator.as_ref().map(|locator| locator.access) {
                 let keys = Vec::from_iter(candidates.keys().cloned());
                 for (key, entry) in keys.iter().zip(self.guard.block_on(Box::pin(txn.get_many(&keys)))??) {
                     let row_key = entry.map(|value| target.indexes[index].row_key(key, &value)).transpose()?;
@@ -359,7 +377,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Locks rows, and reads their newest versions into `rows`. No key may be pending, since locking may spill writes.
-    fn read(&mut self, requests: &[RowLockRequest]) -> SqlResult<()> {
+    fn lock_and_read(&mut self, requests: &[RowLockRequest]) -> SqlResult<()> {
         let mut groups = BTreeMap::<Option<RowLockMode>, BTreeMap<&Bytes, &Arc<Destination>>>::new();
         for (id, key, mode) in requests {
             let Some(table) = self.tables.get(id) else { continue };
@@ -369,7 +387,7 @@ impl<'a> Batch<'a> {
         }
         for (mode, group) in groups {
             let keys = Vec::from_iter(group.keys().copied().cloned());
-            let values = match (mode, &self.filling) {
+            let values = match (mode, &self.fill_txn) {
                 (None, Some(filling)) => self.guard.block_on(Box::pin(filling.get_many(&keys)))??,
                 _ => {
                     let mode = mode.unwrap_or(RowLockMode::KeyWrite);
@@ -379,7 +397,7 @@ impl<'a> Batch<'a> {
             };
             for ((key, destination), value) in group.into_iter().zip(values) {
                 let row = value.map(|value| destination.target.codec.decode(key, &value)).transpose()?;
-                self.rows.insert(key.clone(), row);
+                self.locked_rows.insert(key.clone(), row);
             }
         }
         Ok(())
@@ -388,20 +406,24 @@ impl<'a> Batch<'a> {
     /// Locks and reads one row.
     fn read_one(&mut self, destination: &Arc<Destination>, key: &Bytes) -> SqlResult<()> {
         self.table(destination);
-        self.verify().map_err(|failed| failed.error)?;
-        self.read(&[(destination.table().id, key.clone(), RowLockMode::KeyWrite)])
+        self.check_pending_keys().map_err(|failed| failed.error)?;
+        self.lock_and_read(&[(destination.table().id, key.clone(), RowLockMode::KeyWrite)])
     }
 
     fn has_row(&mut self, destination: &Arc<Destination>, key: &Bytes) -> SqlResult<bool> {
-        if !self.rows.contains_key(key) {
+        if !self.locked_rows.contains_key(key) {
             self.read_one(destination, key)?;
         }
-        Ok(self.rows.get(key).is_some_and(Option::is_some))
+        Ok(self.locked_rows.get(key).is_some_and(Option::is_some))
     }
 
     /// Returns the key and the newest version of the row with this identity, among those that are read.
-    fn find(&self, destination: &Destination, identity: Option<&Bytes>) -> SqlResult<Option<(&Bytes, &Row)>> {
-        let row = |key: &Bytes| self.rows.get_key_value(key).and_then(|(key, row)| Some((key, row.as_ref()?)));
+    fn find_by_identity(
+        &self,
+        destination: &Destination,
+        identity: Option<&Bytes>,
+    ) -> SqlResult<Option<(&Bytes, &Row)>> {
+        let row = |key: &Bytes| self.locked_rows.get_key_value(key).and_then(|(key, row)| Some((key, row.as_ref()?)));
         let (Some(identity), Some(table)) = (identity, self.tables.get(&destination.table().id)) else {
             return Ok(None);
         };
@@ -416,28 +438,28 @@ impl<'a> Batch<'a> {
 
     /// Checks the pending keys first if there are many, or if `write` may remove an index entry that is among them. Its
     /// duplicate in the stores would otherwise go unnoticed.
-    fn verify_before(&mut self, destination: &Arc<Destination>, write: &Write) -> Result<(), ApplyError> {
-        let pending = &self.table(destination).pending;
+    fn check_keys_if_needed(&mut self, destination: &Arc<Destination>, write: &ParsedChange) -> Result<(), ApplyError> {
+        let pending = &self.table(destination).pending_keys;
         if pending.is_full() {
             return self.flush();
         }
-        let (Write::Update(identity, _) | Write::Delete(identity)) = write else { return Ok(()) };
+        let (ParsedChange::Update(identity, _) | ParsedChange::Delete(identity)) = write else { return Ok(()) };
         let mut unique = destination.target.indexes.iter().filter(|index| index.descriptor.unique).peekable();
         if pending.is_empty() || unique.peek().is_none() {
             return Ok(());
         }
-        let Some((key, row)) = self.find(destination, identity.as_ref())? else { return Ok(()) };
+        let Some((key, row)) = self.find_by_identity(destination, identity.as_ref())? else { return Ok(()) };
         let txn = self.reader.txn(destination.table().storage_id);
         let is_written = |index: &table::codec::IndexCodec| {
             index
                 .entry(row, key, &self.settings)
                 .map_or(true, |entry| entry.is_some_and(|entry| txn.own(&entry.key).is_some()))
         };
-        if unique.any(is_written) { self.verify() } else { Ok(()) }
+        if unique.any(is_written) { self.check_pending_keys() } else { Ok(()) }
     }
 
     /// Locks the written unique keys. Fails with 23505 if one exists already.
-    fn verify(&mut self) -> Result<(), ApplyError> {
+    fn check_pending_keys(&mut self) -> Result<(), ApplyError> {
         for table_batch in self.tables.values_mut() {
             let (target, table) = (&table_batch.destination.target, table_batch.destination.table());
             let check = match self.reader.is_unpublished(table.storage_id) {
@@ -450,22 +472,22 @@ impl<'a> Batch<'a> {
                 _ => "INSERT or UPDATE",
             };
             self.guard
-                .block_on(Box::pin(table_batch.pending.verify(target, self.reader.txn(table.storage_id), check)))?
-                .map_err(|error| ApplyError::during(error, message_type, &table.schema, &table.name))?;
+                .block_on(Box::pin(table_batch.pending_keys.verify(target, self.reader.txn(table.storage_id), check)))?
+                .map_err(|error| ApplyError::with_context(error, message_type, &table.schema, &table.name))?;
         }
         Ok(())
     }
 
     /// Checks the pending keys, and lets a large transaction send its writes to the stores.
     fn flush(&mut self) -> Result<(), ApplyError> {
-        self.verify()?;
-        for txn in std::iter::once(self.reader.main()).chain(&self.filling) {
+        self.check_pending_keys()?;
+        for txn in std::iter::once(self.reader.main()).chain(&self.fill_txn) {
             self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.to_sql_error(error))?;
         }
         Ok(())
     }
 
-    fn write<T>(
+    fn with_row_writer<T>(
         &mut self,
         destination: &Arc<Destination>,
         counted: usize,
@@ -476,7 +498,13 @@ impl<'a> Batch<'a> {
         let table_batch =
             self.tables.get_mut(&table.id).ok_or_else(|| SqlError::internal("a written table is unknown"))?;
         let (txn, evaluator) = (self.reader.txn(table.storage_id), &SessionEvaluator::new(self.session));
-        write(&mut RowWriter { target: &destination.target, txn, pending: &mut table_batch.pending, evaluator, plant })
+        write(&mut RowWriter {
+            target: &destination.target,
+            txn,
+            pending: &mut table_batch.pending_keys,
+            evaluator,
+            plant,
+        })
     }
 
     /// Fires the BEFORE triggers, which may change `new`. Returns `false` if one has skipped the row.
@@ -492,7 +520,7 @@ impl<'a> Batch<'a> {
         if triggers.is_empty() {
             return Ok(true);
         }
-        self.verify().map_err(|failed| failed.error)?;
+        self.check_pending_keys().map_err(|failed| failed.error)?;
         let rows = [
             old.map(|(_, row)| visible_values(table, row)).transpose()?,
             new.as_ref().map(|row| visible_values(table, row)).transpose()?,
@@ -500,10 +528,10 @@ impl<'a> Batch<'a> {
         let returned = self.session.with_runtime(&all.names, HostScope::default(), |_, runtime| {
             fire_for_row(&triggers, rows, true, runtime)
         })?;
-        self.rows.clear();
+        self.locked_rows.clear();
         let Some(returned) = returned else { return Ok(false) };
         if let Some((key, old)) = old
-            && !(self.has_row(destination, key)? && self.rows[key].as_ref() == Some(old))
+            && !(self.has_row(destination, key)? && self.locked_rows[key].as_ref() == Some(old))
         {
             let message = "tuple to be updated was already modified by an operation triggered by the current command";
             return Err(SqlError::new(SqlState("27000"), message));
@@ -552,7 +580,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    fn generate(&mut self, destination: &Destination, row: &mut Row) -> SqlResult<()> {
+    fn compute_generated(&mut self, destination: &Destination, row: &mut Row) -> SqlResult<()> {
         for (at, expression) in &destination.generated {
             row[*at] = expression.eval(row, &SessionEvaluator::new(self.session))?;
         }
@@ -560,7 +588,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Keeps the new version of a row for the batch's later changes.
-    fn remember(&mut self, destination: &Arc<Destination>, key: Bytes, row: Row) -> SqlResult<()> {
+    fn cache_row(&mut self, destination: &Arc<Destination>, key: Bytes, row: Row) -> SqlResult<()> {
         if !self.table(destination).candidates.is_empty()
             && let Some(identity) = destination.identity(&row, &self.settings)?
             && let Some((_, keys)) = self.table(destination).candidates.get_mut(&identity)
@@ -568,7 +596,7 @@ impl<'a> Batch<'a> {
         {
             keys.push(key.clone());
         }
-        self.rows.insert(key, Some(row));
+        self.locked_rows.insert(key, Some(row));
         Ok(())
     }
 
@@ -576,7 +604,7 @@ impl<'a> Batch<'a> {
         if !self.fire_before(destination, Operation::Insert, None, Some(&mut row))? {
             return Ok(());
         }
-        self.generate(destination, &mut row)?;
+        self.compute_generated(destination, &mut row)?;
         let (target, table) = (&destination.target, destination.table());
         if let Some(at) = table.row_id() {
             let ids = self.session.gateway().row_ids();
@@ -589,20 +617,20 @@ impl<'a> Batch<'a> {
         {
             return Err(target.duplicate(&row));
         }
-        let key = self.write(destination, 0, |writer| writer.insert(&row, reserved.as_slice()))?;
+        let key = self.with_row_writer(destination, 0, |writer| writer.insert(&row, reserved.as_slice()))?;
         self.queue_events(destination, constraint::RowChange::Insert(&row))?;
-        self.remember(destination, key, row)
+        self.cache_row(destination, key, row)
     }
 
     /// Returns a copy of the row with this identity, and its key. Counts a missing row.
     fn old_row(&mut self, destination: &Destination, identity: Option<Bytes>) -> SqlResult<Option<(Bytes, Row)>> {
-        let found = self.find(destination, identity.as_ref())?.map(|(key, row)| (key.clone(), row.clone()));
+        let found = self.find_by_identity(destination, identity.as_ref())?.map(|(key, row)| (key.clone(), row.clone()));
         self.missing_rows += u64::from(found.is_none());
         Ok(found)
     }
 
     /// Strengthens the lock of a row whose key goes away, if [`first_lock_mode`] has not been enough for that.
-    fn lock_key(&mut self, destination: &Arc<Destination>, key: &Bytes) -> SqlResult<()> {
+    fn upgrade_row_lock(&mut self, destination: &Arc<Destination>, key: &Bytes) -> SqlResult<()> {
         let is_weak = first_lock_mode(destination.table()) != RowLockMode::KeyWrite
             && !self.reader.main().holds_row(key, RowLockMode::KeyWrite);
         if is_weak { self.read_one(destination, key) } else { Ok(()) }
@@ -610,7 +638,7 @@ impl<'a> Batch<'a> {
 
     fn update(
         &mut self,
-        mapping: &Mapping,
+        mapping: &RelationMapping,
         destination: &Arc<Destination>,
         identity: Option<Bytes>,
         values: Vec<Option<Datum>>,
@@ -626,46 +654,52 @@ impl<'a> Batch<'a> {
             let named_row =
                 Vec::from_iter(destination.layout.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
             let other = self.route(mapping, &named_row)?;
-            self.remove(destination, old_key, &old, true)?;
+            self.delete_locked_row(destination, old_key, &old, true)?;
             return self.insert(&other, other.convert(named_row));
         }
         if !self.fire_before(destination, Operation::Update, Some((&old_key, &old)), Some(&mut row))? {
             return Ok(());
         }
-        self.generate(destination, &mut row)?;
+        self.compute_generated(destination, &mut row)?;
         target.check_row(&row, &SessionEvaluator::new(self.session))?;
         let (key, change) = (target.codec.key(&row)?, Change { old_key, old, row });
         if !destination.table().family.referrers.is_empty() && target.changes_key(&change) {
-            self.lock_key(destination, &change.old_key)?;
+            self.upgrade_row_lock(destination, &change.old_key)?;
         }
         if key != change.old_key {
             if self.has_row(destination, &key)? {
                 return Err(target.duplicate(&change.row));
             }
-            self.rows.insert(change.old_key.clone(), None);
+            self.locked_rows.insert(change.old_key.clone(), None);
         }
-        self.write(destination, 1, |writer| {
+        self.with_row_writer(destination, 1, |writer| {
             let version = writer.begin_update(&change)?;
             let recorded = writer.finish_update(version, &change.row)?;
             record_updates(recorded.map(|update| (writer.txn, update)).as_slice())
         })?;
         self.queue_events(destination, constraint::RowChange::Update(&change.old, &change.row))?;
-        self.remember(destination, key, change.row)
+        self.cache_row(destination, key, change.row)
     }
 
     fn delete(&mut self, destination: &Arc<Destination>, identity: Option<Bytes>) -> SqlResult<()> {
         let Some((key, old)) = self.old_row(destination, identity)? else { return Ok(()) };
-        self.remove(destination, key, &old, false)
+        self.delete_locked_row(destination, key, &old, false)
     }
 
     /// Deletes a row. With `moves`, that is the first half of an update that moves it to another partition.
-    fn remove(&mut self, destination: &Arc<Destination>, key: Bytes, old: &Row, moves: bool) -> SqlResult<()> {
+    fn delete_locked_row(
+        &mut self,
+        destination: &Arc<Destination>,
+        key: Bytes,
+        old: &Row,
+        moves: bool,
+    ) -> SqlResult<()> {
         if !self.fire_before(destination, Operation::Delete, Some((&key, old)), None)? {
             return Ok(());
         }
-        self.lock_key(destination, &key)?;
-        self.write(destination, 2, |writer| writer.delete(&key, old, moves))?;
-        self.rows.insert(key, None);
+        self.upgrade_row_lock(destination, &key)?;
+        self.with_row_writer(destination, 2, |writer| writer.delete(&key, old, moves))?;
+        self.locked_rows.insert(key, None);
         self.queue_events(destination, constraint::RowChange::Delete(old))
     }
 }

@@ -40,7 +40,7 @@ const SETTINGS: [(&str, &str); 10] = [
 
 /// An enabled subscription. A worker runs for as long as all of this stays the same.
 #[derive(Clone, PartialEq, Eq)]
-struct Assignment {
+struct EnabledSubscription {
     database: Database,
     object: Object,
     owner: u32,
@@ -48,10 +48,10 @@ struct Assignment {
 
 /// A worker on this node.
 struct RunningWorker {
-    assignment: Assignment,
+    subscription: EnabledSubscription,
     cancel: CancelToken,
     /// Completes when the worker has ended.
-    ended: oneshot::Receiver<()>,
+    exit_receiver: oneshot::Receiver<()>,
 }
 
 /// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
@@ -63,9 +63,10 @@ pub fn run(node: Arc<SqlNode>, is_serving: impl Fn() -> bool + Send + 'static) -
         let mut workers = BTreeMap::<u32, RunningWorker>::new();
         loop {
             let (version, goes_on) = (catalog.current_version(), is_serving());
-            let desired = if goes_on && gateway.check_connected().is_ok() { assignments(gateway) } else { Vec::new() };
-            workers.retain(|_, worker| worker.ended.try_recv() == Ok(None));
-            for worker in workers.values().filter(|worker| !desired.contains(&worker.assignment)) {
+            let desired =
+                if goes_on && gateway.check_connected().is_ok() { enabled_subscriptions(gateway) } else { Vec::new() };
+            workers.retain(|_, worker| worker.exit_receiver.try_recv() == Ok(None));
+            for worker in workers.values().filter(|worker| !desired.contains(&worker.subscription)) {
                 worker.cancel.terminate(catalog::error::SqlError::terminated());
             }
             if !goes_on {
@@ -88,12 +89,12 @@ pub fn run(node: Arc<SqlNode>, is_serving: impl Fn() -> bool + Send + 'static) -
     })
 }
 
-fn assignments(gateway: &Gateway) -> Vec<Assignment> {
+fn enabled_subscriptions(gateway: &Gateway) -> Vec<EnabledSubscription> {
     let mut all = Vec::new();
     for database in subscription::databases(&gateway.known_catalog()) {
         let catalog = gateway.known_database(database.id);
         all.extend(catalog.subscriptions().filter(|(_, subscription)| subscription.enabled).map(|(object, _)| {
-            Assignment {
+            EnabledSubscription {
                 database: database.clone(),
                 object: Arc::clone(object),
                 owner: catalog.subscription_owner(object),
@@ -104,7 +105,7 @@ fn assignments(gateway: &Gateway) -> Vec<Assignment> {
 }
 
 /// Returns a subscription's origin and its former holder, if no session holds it and no pause is due.
-async fn free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Origin, Option<Holder>)>> {
+async fn find_free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Origin, Option<Holder>)>> {
     let txn = gateway.client().begin().await?;
     let Some(origin) = origin::find(&txn, &origin_name(object.id)).await? else { return Ok(None) };
     let former = origin.progress(&txn).await?.and_then(|progress| progress.holder);
@@ -132,9 +133,9 @@ async fn free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Option<(Or
 }
 
 /// Starts a worker if the subscription's origin is free.
-async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Option<RunningWorker>> {
-    let (Assignment { database, object, owner }, gateway) = (assignment, node.gateway());
-    let Some((origin, former)) = free_origin(gateway, object).await? else { return Ok(None) };
+async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> SqlResult<Option<RunningWorker>> {
+    let (EnabledSubscription { database, object, owner }, gateway) = (assignment, node.gateway());
+    let Some((origin, former)) = find_free_origin(gateway, object).await? else { return Ok(None) };
     let startup = Startup {
         user: gateway.known_catalog().roles().name_of(*owner),
         database: database.name.clone(),
@@ -154,5 +155,5 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Op
         drop(end);
     };
     gateway.config().spawn.spawn(running.boxed());
-    Ok(Some(RunningWorker { assignment: assignment.clone(), cancel, ended }))
+    Ok(Some(RunningWorker { subscription: assignment.clone(), cancel, exit_receiver: ended }))
 }

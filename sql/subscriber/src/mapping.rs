@@ -23,7 +23,7 @@ use table::{
 };
 
 /// A remote table's local counterpart, as of one version of the catalog.
-pub(crate) struct Mapping {
+pub(crate) struct RelationMapping {
     pub table: Table,
     /// For each remote column, its position in `table`.
     pub positions: Vec<usize>,
@@ -70,18 +70,18 @@ pub(crate) struct Destination {
 /// The row triggers of a table, each with its operation.
 pub(crate) struct RowTriggers {
     pub names: Arc<AnalyzerCatalog>,
-    all: Vec<(Operation, Trigger)>,
+    by_operation: Vec<(Operation, Trigger)>,
 }
 
 /// How the local row of a remote row is found.
 pub(crate) struct RowLookup {
-    pub access: Access,
+    pub access: LookupMethod,
     /// The positions of the local columns that identify the row.
     pub columns: Vec<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum LookupMethod {
     PrimaryKey,
     /// By the unique index at this position of [`Target::indexes`].
     Index(usize),
@@ -89,7 +89,7 @@ pub(crate) enum Access {
     Scan,
 }
 
-fn unfit(message: String) -> SqlError {
+fn prerequisite_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item =
         return Ok(positions);
     }
     let (schema, name, plural) = (&table.schema, &table.name, if missing.len() == 1 { "" } else { "s" });
-    Err(unfit(format!(
+    Err(prerequisite_error(format!(
         "logical replication target relation \"{schema}.{name}\" is missing replicated column{plural}: {}",
         missing.join(", ")
     )))
@@ -140,7 +140,7 @@ pub(crate) fn check_privileges(
     Ok(())
 }
 
-impl Mapping {
+impl RelationMapping {
     /// Maps a remote table to the local `table`. Fails with 55000 if that lacks a column.
     pub fn new(catalog: &CatalogSnapshot, remote: &RemoteRelation, table: &Table) -> SqlResult<Self> {
         let positions = positions(table, remote.columns.iter().map(|column| &*column.name))?;
@@ -160,7 +160,7 @@ impl Mapping {
             || destinations.values().any(|candidate| {
                 candidate.triggers.is_some() || candidate.target.checks.iter().any(Check::sees_writes)
             });
-        Ok(Mapping {
+        Ok(RelationMapping {
             defaults,
             table: Arc::clone(table),
             positions,
@@ -237,13 +237,15 @@ impl Destination {
     pub fn identity(&self, row: &[Datum], settings: &FormatSettings) -> SqlResult<Option<Bytes>> {
         let RowLookup { access, columns } = self.locator.as_ref().map_err(Clone::clone)?;
         match *access {
-            Access::PrimaryKey | Access::Index(_) if columns.iter().any(|at| row[*at].is_null()) => Ok(None),
-            Access::PrimaryKey => self.target.codec.key(row).map(Some),
-            Access::Index(index) => {
+            LookupMethod::PrimaryKey | LookupMethod::Index(_) if columns.iter().any(|at| row[*at].is_null()) => {
+                Ok(None)
+            }
+            LookupMethod::PrimaryKey => self.target.codec.key(row).map(Some),
+            LookupMethod::Index(index) => {
                 let values = Vec::from_iter(columns.iter().map(|at| row[*at].clone()));
                 self.target.indexes[index].form().key_of(&values).map(Some)
             }
-            Access::Scan => {
+            LookupMethod::Scan => {
                 let mut image = BytesMut::new();
                 for at in columns {
                     let start = image.len();
@@ -270,19 +272,19 @@ impl RowLookup {
         if let Some((oid, columns)) = keys.iter().find(|(_, columns)| columns.iter().all(|at| sent.contains(at))) {
             let index = table.indexes.iter().position(|index| oids::of(index.id) == *oid && index.public);
             let access = match index {
-                Some(index) => Access::Index(index),
-                None if table.primary_key.is_some() && *columns == table.key => Access::PrimaryKey,
-                None => Access::Scan,
+                Some(index) => LookupMethod::Index(index),
+                None if table.primary_key.is_some() && *columns == table.key => LookupMethod::PrimaryKey,
+                None => LookupMethod::Scan,
             };
             return Ok(RowLookup { access, columns: columns.clone() });
         }
         match (remote.has_full_identity, keys.is_empty()) {
-            (true, _) => Ok(RowLookup { access: Access::Scan, columns: sent }),
-            (false, true) => Err(unfit(format!(
+            (true, _) => Ok(RowLookup { access: LookupMethod::Scan, columns: sent }),
+            (false, true) => Err(prerequisite_error(format!(
                 "logical replication target relation \"{schema}.{name}\" has neither REPLICA IDENTITY index nor PRIMARY \
                  KEY and published relation does not have REPLICA IDENTITY FULL"
             ))),
-            (false, false) => Err(unfit(format!(
+            (false, false) => Err(prerequisite_error(format!(
                 "publisher did not send replica identity column expected by the logical replication target relation \
                  \"{schema}.{name}\""
             ))),
@@ -302,13 +304,15 @@ impl RowTriggers {
                 all.extend(enabled.map(|trigger| (operation, trigger)));
             }
         }
-        Ok((!all.is_empty()).then(|| RowTriggers { names: Arc::clone(names), all }))
+        Ok((!all.is_empty()).then(|| RowTriggers { names: Arc::clone(names), by_operation: all }))
     }
 
     /// Returns the triggers of an operation in the order in which they fire.
     pub fn of(&self, operation: Operation, timing: Timing) -> Vec<Trigger> {
-        let matching =
-            self.all.iter().filter(|(candidate, trigger)| *candidate == operation && trigger.timing() == timing);
+        let matching = self
+            .by_operation
+            .iter()
+            .filter(|(candidate, trigger)| *candidate == operation && trigger.timing() == timing);
         matching.map(|(_, trigger)| trigger.clone()).collect()
     }
 }

@@ -82,7 +82,7 @@ pub(crate) struct Worker {
     pub activity: Activity,
     applier: Applier,
     /// When the worker has last reported, and the position at that time.
-    reported: (Instant, u64),
+    last_report: (Instant, u64),
 }
 
 impl Worker {
@@ -94,7 +94,7 @@ impl Worker {
             tables: BTreeMap::new(),
             activity: Activity::default(),
             applier: Applier::default(),
-            reported: (session.gateway().config().clock.now(), 0),
+            last_report: (session.gateway().config().clock.now(), 0),
             session,
         }
     }
@@ -165,7 +165,7 @@ impl Worker {
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
         let (mut last_received, mut answered) = (self.now(), self.now());
-        self.reported = (last_received, 0);
+        self.last_report = (last_received, 0);
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
             let received = self.receive(publisher, &mut stream).await;
             let (transactions, is_silent) = (stream.take(), received == Ok(false));
@@ -242,7 +242,7 @@ impl Worker {
                 let Err(failed) = self.apply_group(&rest[group.clone()]).await else { continue };
                 self.session.abort();
                 if group.len() == 1 || is_transient(&failed.error) {
-                    return Err(self.in_transaction(failed, &rest[group.start]));
+                    return Err(self.add_txn_context(failed, &rest[group.start]));
                 }
                 let middle = group.start + group.len() / 2;
                 groups.extend([middle..group.end, group.start..middle]);
@@ -279,7 +279,7 @@ impl Worker {
     }
 
     /// Names the remote transaction in which an error has occurred.
-    fn in_transaction(&self, failed: ApplyError, transaction: &RemoteTransaction) -> WorkerError {
+    fn add_txn_context(&self, failed: ApplyError, transaction: &RemoteTransaction) -> WorkerError {
         let (ApplyError { error, change }, RemoteTransaction { xid, commit_lsn, .. }) = (failed, transaction);
         if is_transient(&error) {
             return error.into();
@@ -335,7 +335,7 @@ impl Worker {
     /// Reports the position if that is due. With `has_all_tables`, an earlier error that the worker has got past is
     /// cleared.
     async fn report_progress(&mut self, has_all_tables: bool) -> SqlResult<()> {
-        let ((time, reported), position) = (self.reported, self.activity.position);
+        let ((time, reported), position) = (self.last_report, self.activity.position);
         let interval = if reported == position { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL };
         if self.now().since(time) < interval {
             return Ok(());
@@ -355,7 +355,7 @@ impl Worker {
                 "rows to be updated or deleted were not found"
             );
         }
-        self.reported = (self.now(), activity.position);
+        self.last_report = (self.now(), activity.position);
         let update = |report: &mut Report| {
             (report.activity, report.missing_rows) = (activity, report.missing_rows + missing_rows);
             change(report);

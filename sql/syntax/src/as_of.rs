@@ -54,7 +54,7 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
             Token::LParen => depth += 1,
             Token::RParen => depth = depth.saturating_sub(1),
             _ if depth == 0 => {
-                if let Some(behind) = clause(&tokens, at) {
+                if let Some(behind) = match_as_of_clause(&tokens, at) {
                     let (time, end) = parse_time(&tokens, behind)?;
                     let place = tokens[at..end].iter().fold(token.span, |place, token| place.union(&token.span));
                     if as_of_time.replace((time, place)).is_some() {
@@ -85,7 +85,7 @@ fn next_token(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, &Token)> {
     rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !matches!(token, Token::Whitespace(_)))
 }
 
-fn word(tokens: &[TokenWithSpan], at: usize, keyword: &str) -> Option<usize> {
+fn match_keyword(tokens: &[TokenWithSpan], at: usize, keyword: &str) -> Option<usize> {
     match next_token(tokens, at)? {
         (at, Token::Word(Word { value, quote_style: None, .. })) if value.eq_ignore_ascii_case(keyword) => Some(at + 1),
         _ => None,
@@ -93,12 +93,12 @@ fn word(tokens: &[TokenWithSpan], at: usize, keyword: &str) -> Option<usize> {
 }
 
 /// If the clause begins at `at`, returns the index after `AS OF SYSTEM TIME`.
-fn clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+fn match_as_of_clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     // The clause's span must not include the whitespace before it.
     if matches!(tokens.get(at)?.token, Token::Whitespace(_)) {
         return None;
     }
-    ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, keyword| word(tokens, at, keyword))
+    ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, keyword| match_keyword(tokens, at, keyword))
 }
 
 fn parse_time(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize)> {
@@ -109,10 +109,10 @@ fn parse_time(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize
     if let Some((text, end)) = quoted(at) {
         return Ok((AsOfTime::Text(text), end));
     }
-    if let Some((text, end)) = word(tokens, at, "INTERVAL").and_then(quoted) {
+    if let Some((text, end)) = match_keyword(tokens, at, "INTERVAL").and_then(quoted) {
         return Ok((AsOfTime::Interval(text), end));
     }
-    if let Some(end) = follower_read_call(tokens, at) {
+    if let Some(end) = match_follower_read(tokens, at) {
         return Ok((AsOfTime::Nearby, end));
     }
     match next_token(tokens, at) {
@@ -125,8 +125,8 @@ fn parse_time(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize
 }
 
 /// If the tokens from index `at` on are `follower_read_timestamp()`, returns the index of the token after them.
-fn follower_read_call(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
-    let (open, parenthesis) = next_token(tokens, word(tokens, at, "follower_read_timestamp")?)?;
+fn match_follower_read(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+    let (open, parenthesis) = next_token(tokens, match_keyword(tokens, at, "follower_read_timestamp")?)?;
     let (close, end) = next_token(tokens, open + 1)?;
     (matches!(parenthesis, Token::LParen) && matches!(end, Token::RParen)).then_some(close + 1)
 }

@@ -90,7 +90,7 @@ impl Columns {
 }
 
 /// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
-pub(crate) fn read(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
+pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
     let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
     if what.on_server {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
@@ -98,9 +98,9 @@ pub(crate) fn read(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopySta
     }
     let mut raw_options = RawCopyOptions::default();
     for option in &what.options {
-        raw_options.take(option, what.from).map_err(|error| with_option_position(error, option, sql))?;
+        raw_options.add_option(option, what.from).map_err(|error| with_option_position(error, option, sql))?;
     }
-    let layout = raw_options.layout(what.from)?;
+    let layout = raw_options.into_layout(what.from)?;
     Ok(CopyStatement { what, layout })
 }
 
@@ -134,24 +134,24 @@ struct RawCopyOptions {
 }
 
 impl RawCopyOptions {
-    fn take(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
+    fn add_option(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
         match option.name.as_str() {
-            "format" => once(&mut self.kind, kind(option)?),
-            "freeze" => once(&mut self.freeze, boolean(option)?),
-            "delimiter" => once(&mut self.delimiter, word(option)?),
-            "null" => once(&mut self.null, word(option)?),
-            "header" => once(&mut self.header, header(option, from)?),
-            "quote" => once(&mut self.quote, word(option)?),
-            "escape" => once(&mut self.escape, word(option)?),
-            "force_quote" => once(&mut self.force_quote, columns(option, true)?),
-            "force_null" => once(&mut self.force_null, columns(option, false)?),
-            "force_not_null" => once(&mut self.force_not_null, columns(option, false)?),
-            "encoding" => once(&mut self.encoding, encoding(option)?),
+            "format" => set_once(&mut self.kind, format_option(option)?),
+            "freeze" => set_once(&mut self.freeze, boolean_option(option)?),
+            "delimiter" => set_once(&mut self.delimiter, string_option(option)?),
+            "null" => set_once(&mut self.null, string_option(option)?),
+            "header" => set_once(&mut self.header, header_option(option, from)?),
+            "quote" => set_once(&mut self.quote, string_option(option)?),
+            "escape" => set_once(&mut self.escape, string_option(option)?),
+            "force_quote" => set_once(&mut self.force_quote, columns_option(option, true)?),
+            "force_null" => set_once(&mut self.force_null, columns_option(option, false)?),
+            "force_not_null" => set_once(&mut self.force_not_null, columns_option(option, false)?),
+            "encoding" => set_once(&mut self.encoding, parse_encoding(option)?),
             other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
         }
     }
 
-    fn layout(self, from: bool) -> SqlResult<Layout> {
+    fn into_layout(self, from: bool) -> SqlResult<Layout> {
         let kind = self.kind.unwrap_or(Kind::Text);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
         for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
@@ -163,19 +163,19 @@ impl RawCopyOptions {
         let null = self.null.unwrap_or_else(|| if csv { "" } else { "\\N" }.to_owned());
         let delimiter = one_byte(&delimiter, "delimiter")?;
         if matches!(delimiter, b'\n' | b'\r') {
-            return Err(invalid("COPY delimiter cannot be newline or carriage return"));
+            return Err(invalid_parameter("COPY delimiter cannot be newline or carriage return"));
         }
         if null.contains(['\n', '\r']) {
-            return Err(invalid("COPY null representation cannot use newline or carriage return"));
+            return Err(invalid_parameter("COPY null representation cannot use newline or carriage return"));
         }
         if !csv && matches!(delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9') {
-            return Err(invalid(format!("COPY delimiter cannot be \"{}\"", delimiter as char)));
+            return Err(invalid_parameter(format!("COPY delimiter cannot be \"{}\"", delimiter as char)));
         }
         let header = self.header.unwrap_or(Header::No);
         if binary && header != Header::No {
             return Err(unsupported_option("cannot specify HEADER in BINARY mode"));
         }
-        let (quote, escape) = quotes(self.quote, self.escape, csv, delimiter)?;
+        let (quote, escape) = resolve_quote_and_escape(self.quote, self.escape, csv, delimiter)?;
         let none = || Columns::Named(Vec::new());
         let force_quote = self.force_quote.unwrap_or_else(none);
         let force_not_null = self.force_not_null.unwrap_or_else(none);
@@ -215,7 +215,12 @@ impl RawCopyOptions {
     }
 }
 
-fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u8) -> SqlResult<(u8, u8)> {
+fn resolve_quote_and_escape(
+    quote: Option<String>,
+    escape: Option<String>,
+    csv: bool,
+    delimiter: u8,
+) -> SqlResult<(u8, u8)> {
     for (option_value, name) in [(&quote, "quote"), (&escape, "escape")] {
         if !csv && option_value.is_some() {
             return Err(unsupported_option(format!("COPY {name} available only in CSV mode")));
@@ -223,7 +228,7 @@ fn quotes(quote: Option<String>, escape: Option<String>, csv: bool, delimiter: u
     }
     let quote = one_byte(quote.as_deref().unwrap_or("\""), "quote")?;
     if csv && quote == delimiter {
-        return Err(invalid("COPY delimiter and quote must be different"));
+        return Err(invalid_parameter("COPY delimiter and quote must be different"));
     }
     let escape = escape.map_or(Ok(quote), |escape| one_byte(&escape, "escape"))?;
     Ok((quote, escape))
@@ -236,7 +241,7 @@ fn one_byte(option_value: &str, name: &str) -> SqlResult<u8> {
     }
 }
 
-fn once<T>(place: &mut Option<T>, value: T) -> SqlResult<()> {
+fn set_once<T>(place: &mut Option<T>, value: T) -> SqlResult<()> {
     match place.replace(value) {
         None => Ok(()),
         Some(_) => Err(SqlError::syntax("conflicting or redundant options")),
@@ -247,11 +252,11 @@ fn unsupported_option(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
+fn invalid_parameter(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-pub(crate) fn word(option: &RawCopyOption) -> SqlResult<String> {
+pub(crate) fn string_option(option: &RawCopyOption) -> SqlResult<String> {
     match &option.value {
         CopyOptionValue::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
         CopyOptionValue::Text(text) => Ok(text.clone()),
@@ -260,12 +265,12 @@ pub(crate) fn word(option: &RawCopyOption) -> SqlResult<String> {
     }
 }
 
-fn kind(option: &RawCopyOption) -> SqlResult<Kind> {
-    match word(option)?.as_str() {
+fn format_option(option: &RawCopyOption) -> SqlResult<Kind> {
+    match string_option(option)?.as_str() {
         "text" => Ok(Kind::Text),
         "csv" => Ok(Kind::Csv),
         "binary" => Ok(Kind::Binary),
-        other => Err(invalid(format!("COPY format \"{other}\" not recognized"))),
+        other => Err(invalid_parameter(format!("COPY format \"{other}\" not recognized"))),
     }
 }
 
@@ -274,22 +279,22 @@ fn parse_boolean(option: &RawCopyOption) -> SqlResult<Option<bool>> {
     if option.value == CopyOptionValue::Nothing {
         return Ok(Some(true));
     }
-    Ok(match word(option)?.to_ascii_lowercase().as_str() {
+    Ok(match string_option(option)?.to_ascii_lowercase().as_str() {
         "true" | "on" | "1" => Some(true),
         "false" | "off" | "0" => Some(false),
         _ => None,
     })
 }
 
-pub(crate) fn boolean(option: &RawCopyOption) -> SqlResult<bool> {
+pub(crate) fn boolean_option(option: &RawCopyOption) -> SqlResult<bool> {
     parse_boolean(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
 }
 
-fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
+fn header_option(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
     match parse_boolean(option)? {
         Some(true) => Ok(Header::Yes),
         Some(false) => Ok(Header::No),
-        None => match word(option)? {
+        None => match string_option(option)? {
             word if !word.eq_ignore_ascii_case("match") => {
                 Err(SqlError::syntax("header requires a Boolean value or \"match\""))
             }
@@ -299,17 +304,17 @@ fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
     }
 }
 
-fn columns(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
+fn columns_option(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
     match &option.value {
         CopyOptionValue::All if may_be_all => Ok(Columns::All),
         CopyOptionValue::Names(names) => Ok(Columns::Named(names.clone())),
-        _ => Err(invalid(format!("argument to option \"{}\" must be a list of column names", option.name))),
+        _ => Err(invalid_parameter(format!("argument to option \"{}\" must be a list of column names", option.name))),
     }
 }
 
-fn encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
-    let named = Encoding::named(&word(option)?)?;
-    named.ok_or_else(|| invalid("argument to option \"encoding\" must be a valid encoding name"))
+fn parse_encoding(option: &RawCopyOption) -> SqlResult<Encoding> {
+    let named = Encoding::named(&string_option(option)?)?;
+    named.ok_or_else(|| invalid_parameter("argument to option \"encoding\" must be a valid encoding name"))
 }
 
 #[cfg(test)]

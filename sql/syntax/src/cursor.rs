@@ -14,7 +14,7 @@ pub struct DeclareStatement {
 }
 
 /// Converts the parsed DECLARE `sql`, and parses its query.
-pub(crate) fn declare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<DeclareStatement> {
+pub(crate) fn parse_declare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<DeclareStatement> {
     let cursor = pg::DeclareCursor::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     let query = parse_one(&cursor.query).map_err(|error| error.shifted(cursor.query_at as u32))?;
     match query {

@@ -79,10 +79,10 @@ impl InnerStatement {
 }
 
 /// Converts the parsed EXPLAIN `sql`, and parses the statement within it.
-pub(crate) fn explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExplainStatement> {
+pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExplainStatement> {
     let explain = pg::Explain::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     let last = |name: &str| explain.options.iter().rfind(|option| option.name == name);
-    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean);
+    let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean_option);
     let analyze = is_on("analyze", false)?;
     explain.options.iter().try_for_each(|option| check_option(option, analyze))?;
     let options = Options {
@@ -92,13 +92,13 @@ pub(crate) fn explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<Expl
         timing: is_on("timing", analyze)?,
         summary: is_on("summary", analyze)?,
         settings: is_on("settings", false)?,
-        format: last("format").map_or(Ok(Format::Text), format)?,
+        format: last("format").map_or(Ok(Format::Text), format_option)?,
     };
     Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options })
 }
 
-fn format(option: &RawCopyOption) -> SqlResult<Format> {
-    match &*copy::word(option)? {
+fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
+    match &*copy::string_option(option)? {
         "text" => Ok(Format::Text),
         "json" => Ok(Format::Json),
         "yaml" => Ok(Format::Yaml),
@@ -113,27 +113,27 @@ fn format(option: &RawCopyOption) -> SqlResult<Format> {
 /// Validates one option of EXPLAIN. BUFFERS and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     match option.name.as_str() {
-        "wal" | "timing" if copy::boolean(option)? && !analyze => {
+        "wal" | "timing" if copy::boolean_option(option)? && !analyze => {
             let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
         "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" => {
-            copy::boolean(option).map(drop)
+            copy::boolean_option(option).map(drop)
         }
-        "format" => format(option).map(drop),
+        "format" => format_option(option).map(drop),
         other => Err(SqlError::syntax(format!("unrecognized EXPLAIN option \"{other}\""))),
     }
 }
 
 /// Converts the parsed EXECUTE `sql`, which sqlparser has declined.
-pub(crate) fn execute(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExecuteStatement> {
+pub(crate) fn parse_execute(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExecuteStatement> {
     let pg::Execute { name, arguments } =
         pg::Execute::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     Ok(ExecuteStatement { name, arguments: arguments.into_iter().map(ExecuteArgument::Text).collect() })
 }
 
 /// Converts the parsed PREPARE `sql`, and parses the statement within it.
-pub(crate) fn prepare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<PrepareStatement> {
+pub(crate) fn parse_prepare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<PrepareStatement> {
     let prepare = pg::Prepare::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     Ok(PrepareStatement { name: prepare.name, types: prepare.types, inner: InnerStatement::parse(prepare.statement)? })
 }

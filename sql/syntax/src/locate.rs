@@ -15,9 +15,9 @@ pub fn locate(error: SqlError, sql: &str) -> SqlError {
         return error;
     }
     let found = match error.sqlstate {
-        SqlState::UNDEFINED_COLUMN | SqlState::AMBIGUOUS_COLUMN => column(&error.message, sql),
-        SqlState::UNDEFINED_TABLE => table(&error.message, sql),
-        SqlState::UNDEFINED_FUNCTION => function(&error.message, sql),
+        SqlState::UNDEFINED_COLUMN | SqlState::AMBIGUOUS_COLUMN => column_position(&error.message, sql),
+        SqlState::UNDEFINED_TABLE => table_position(&error.message, sql),
+        SqlState::UNDEFINED_FUNCTION => function_position(&error.message, sql),
         _ => None,
     };
     match found {
@@ -28,17 +28,17 @@ pub fn locate(error: SqlError, sql: &str) -> SqlError {
 
 /// Returns the position in `sql` of the column that an error message names, as `column "x"`, `column t.x` or `column
 /// reference "x"`.
-fn column(message: &str, sql: &str) -> Option<u32> {
+fn column_position(message: &str, sql: &str) -> Option<u32> {
     let rest = message.strip_prefix("column ")?;
-    match quoted(rest.strip_prefix("reference ").unwrap_or(rest)) {
-        Some(name) => search(sql, |tokens, at| {
+    match quoted_name(rest.strip_prefix("reference ").unwrap_or(rest)) {
+        Some(name) => find_token_position(sql, |tokens, at| {
             is_identifier(tokens, at, name)
                 && !tokens.follows(at, &Token::Period)
                 && !tokens.precedes(at, &Token::Period)
         }),
         None => {
             let (table, name) = rest.split_once(' ')?.0.split_once('.')?;
-            search(sql, |tokens, at| {
+            find_token_position(sql, |tokens, at| {
                 is_identifier(tokens, at, table)
                     && tokens.precedes(at, &Token::Period)
                     && is_identifier(tokens, at + 2, name)
@@ -48,29 +48,31 @@ fn column(message: &str, sql: &str) -> Option<u32> {
 }
 
 /// Returns the position in `sql` of the table named in a "relation …" or "missing FROM-clause entry …" error message.
-fn table(message: &str, sql: &str) -> Option<u32> {
+fn table_position(message: &str, sql: &str) -> Option<u32> {
     if let Some(rest) = message.strip_prefix("missing FROM-clause entry for table ") {
-        let name = quoted(rest)?;
-        return search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.precedes(at, &Token::Period));
+        let name = quoted_name(rest)?;
+        return find_token_position(sql, |tokens, at| {
+            is_identifier(tokens, at, name) && tokens.precedes(at, &Token::Period)
+        });
     }
-    let name = quoted(message.strip_prefix("relation ")?)?;
+    let name = quoted_name(message.strip_prefix("relation ")?)?;
     match name.split_once('.') {
-        Some((schema, name)) => search(sql, |tokens, at| {
+        Some((schema, name)) => find_token_position(sql, |tokens, at| {
             is_identifier(tokens, at, schema)
                 && tokens.precedes(at, &Token::Period)
                 && is_identifier(tokens, at + 2, name)
         }),
-        None => search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.begins_relation(at)),
+        None => find_token_position(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.begins_relation(at)),
     }
 }
 
 /// Returns the position in `sql` of the function that an error message names, as `function f(…)`.
-fn function(message: &str, sql: &str) -> Option<u32> {
+fn function_position(message: &str, sql: &str) -> Option<u32> {
     let name = message.strip_prefix("function ")?.split(['(', ' ']).next()?;
-    search(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.precedes(at, &Token::LParen))
+    find_token_position(sql, |tokens, at| is_identifier(tokens, at, name) && tokens.precedes(at, &Token::LParen))
 }
 
-fn quoted(text: &str) -> Option<&str> {
+fn quoted_name(text: &str) -> Option<&str> {
     text.strip_prefix('"')?.split('"').next()
 }
 
@@ -109,7 +111,7 @@ fn is_identifier(tokens: &Tokens, at: usize, name: &str) -> bool {
 }
 
 /// Returns the 1-based character position of the first token that `fits`.
-fn search(sql: &str, fits: impl Fn(&Tokens, usize) -> bool) -> Option<u32> {
+fn find_token_position(sql: &str, fits: impl Fn(&Tokens, usize) -> bool) -> Option<u32> {
     let mut tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let tokens = Tokens(tokens);

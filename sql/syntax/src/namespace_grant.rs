@@ -18,10 +18,10 @@ use super::identifier::folded;
 
 /// Parses a GRANT or REVOKE … ON NAMESPACE. Returns `None` for any other text.
 pub fn parse(sql: &str) -> Option<RoleStatement> {
-    statement(&mut Parser::new(&PostgreSqlDialect {}).try_with_sql(sql).ok()?).ok()
+    parse_grant_or_revoke(&mut Parser::new(&PostgreSqlDialect {}).try_with_sql(sql).ok()?).ok()
 }
 
-fn statement(parser: &mut Parser<'_>) -> Result<RoleStatement, ParserError> {
+fn parse_grant_or_revoke(parser: &mut Parser<'_>) -> Result<RoleStatement, ParserError> {
     let grants = parser.expect_one_of_keywords(&[Keyword::GRANT, Keyword::REVOKE])? == Keyword::GRANT;
     let privileges = parser.parse_comma_separated(|parser| {
         let privilege = parser.expect_one_of_keywords(&[Keyword::SELECT, Keyword::UPDATE, Keyword::ALL])?;
@@ -36,14 +36,14 @@ fn statement(parser: &mut Parser<'_>) -> Result<RoleStatement, ParserError> {
     }
     let namespaces = parser.parse_comma_separated(|parser| Ok(folded(&parser.parse_identifier()?)))?;
     parser.expect_keyword(if grants { Keyword::TO } else { Keyword::FROM })?;
-    let roles = parser.parse_comma_separated(grantee)?;
+    let roles = parser.parse_comma_separated(parse_grantee)?;
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF)?;
     let (select, update) = (has(Keyword::SELECT), has(Keyword::UPDATE));
     Ok(RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles })
 }
 
-fn grantee(parser: &mut Parser<'_>) -> Result<RoleName, ParserError> {
+fn parse_grantee(parser: &mut Parser<'_>) -> Result<RoleName, ParserError> {
     Ok(match parser.parse_one_of_keywords(&[Keyword::CURRENT_ROLE, Keyword::CURRENT_USER, Keyword::SESSION_USER]) {
         Some(Keyword::SESSION_USER) => RoleName::Session,
         Some(_) => RoleName::Current,

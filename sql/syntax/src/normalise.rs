@@ -97,7 +97,7 @@ pub fn shape(sql: &str) -> Option<Shape> {
     if sql.len() > MAX_SHAPE_BYTES {
         return None;
     }
-    let mut scanner = Scanner { bytes: sql.as_bytes(), at: 0 };
+    let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
     let mut shape = Shape { text: String::with_capacity(sql.len()), literals: Vec::new() };
     let mut copied = 0;
     while let Some(token) = scanner.next()? {
@@ -118,7 +118,7 @@ pub fn shape(sql: &str) -> Option<Shape> {
 
 /// Returns `sql` with each literal replaced by a new parameter `$n`, as `pg_stat_statements` shows statements.
 pub fn with_parameters(sql: &str) -> String {
-    let (mut scanner, mut literals, mut number) = (Scanner { bytes: sql.as_bytes(), at: 0 }, Vec::new(), 0_u64);
+    let (mut scanner, mut literals, mut number) = (Scanner { bytes: sql.as_bytes(), position: 0 }, Vec::new(), 0_u64);
     loop {
         match scanner.next() {
             Some(Some(token)) if token.literal.is_some() => literals.push(token),
@@ -127,7 +127,7 @@ pub fn with_parameters(sql: &str) -> String {
                     sql.get(token.start..token.end).and_then(|text| text.strip_prefix('$')?.parse::<u32>().ok());
                 number = number.max(parameter.unwrap_or(0).into());
             }
-            None if scanner.peek(0) == b'?' => scanner.at += 1,
+            None if scanner.peek(0) == b'?' => scanner.position += 1,
             _ => break,
         }
     }
@@ -148,170 +148,170 @@ struct Token {
 /// Splits a statement into literals and the rest. Every method is O(bytes consumed).
 struct Scanner<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
 impl Scanner<'_> {
     fn peek(&self, ahead: usize) -> u8 {
-        self.bytes.get(self.at + ahead).copied().unwrap_or(0)
+        self.bytes.get(self.position + ahead).copied().unwrap_or(0)
     }
 
     /// Returns the next token, or `Some(None)` at the end. `None` means that the text cannot be normalised.
     fn next(&mut self) -> Option<Option<Token>> {
-        let start = self.at;
+        let start = self.position;
         if start == self.bytes.len() {
             return Some(None);
         }
         let byte = self.bytes[start];
         let literal = match byte {
             b'\'' => {
-                self.quoted(b'\'')?;
+                self.skip_quoted(b'\'')?;
                 Some(LiteralKind::String)
             }
             b'"' => {
-                self.quoted(b'"')?;
+                self.skip_quoted(b'"')?;
                 None
             }
-            b'0'..=b'9' => self.number(),
-            b'.' if self.peek(1).is_ascii_digit() => self.number(),
+            b'0'..=b'9' => self.skip_number(),
+            b'.' if self.peek(1).is_ascii_digit() => self.skip_number(),
             b'-' if self.peek(1) == b'-' => {
                 self.skip_while(|byte| !matches!(byte, b'\n' | b'\r'));
                 None
             }
             b'/' if self.peek(1) == b'*' => {
-                self.block_comment()?;
+                self.skip_block_comment()?;
                 None
             }
             b'$' => {
-                self.dollar()?;
+                self.skip_dollar_token()?;
                 None
             }
             b'?' => return None,
             _ if is_word_start(byte) => {
-                self.word()?;
+                self.skip_word()?;
                 None
             }
             _ => {
-                self.at += 1;
+                self.position += 1;
                 None
             }
         };
-        Some(Some(Token { start, end: self.at, literal }))
+        Some(Some(Token { start, end: self.position, literal }))
     }
 
     fn skip_while(&mut self, test: impl Fn(u8) -> bool) {
-        while self.at < self.bytes.len() && test(self.bytes[self.at]) {
-            self.at += 1;
+        while self.position < self.bytes.len() && test(self.bytes[self.position]) {
+            self.position += 1;
         }
     }
 
     /// Skips a quoted text, in which a doubled quote is an escape.
-    fn quoted(&mut self, quote: u8) -> Option<()> {
-        self.at += 1;
+    fn skip_quoted(&mut self, quote: u8) -> Option<()> {
+        self.position += 1;
         loop {
             self.skip_while(|byte| byte != quote);
-            if self.at == self.bytes.len() {
+            if self.position == self.bytes.len() {
                 return None;
             }
-            self.at += 1;
+            self.position += 1;
             if self.peek(0) != quote {
                 return Some(());
             }
-            self.at += 1;
+            self.position += 1;
         }
     }
 
     /// Skips a number. Returns `None` for one that is not plain decimal (`0x1F`, `1e`, `1_000`), which is not replaced
     /// by `?`.
-    fn number(&mut self) -> Option<LiteralKind> {
+    fn skip_number(&mut self) -> Option<LiteralKind> {
         let mut kind = LiteralKind::Integer;
         self.skip_while(|byte| byte.is_ascii_digit());
         if self.peek(0) == b'.' && self.peek(1) != b'.' {
             kind = LiteralKind::Decimal;
-            self.at += 1;
+            self.position += 1;
             self.skip_while(|byte| byte.is_ascii_digit());
         }
         if matches!(self.peek(0), b'e' | b'E') {
             let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
             if self.peek(1 + sign).is_ascii_digit() {
                 kind = LiteralKind::Decimal;
-                self.at += 1 + sign;
+                self.position += 1 + sign;
                 self.skip_while(|byte| byte.is_ascii_digit());
             }
         }
-        if is_word(self.peek(0)) {
-            self.skip_while(is_word);
+        if is_word_byte(self.peek(0)) {
+            self.skip_while(is_word_byte);
             return None;
         }
         Some(kind)
     }
 
-    fn block_comment(&mut self) -> Option<()> {
+    fn skip_block_comment(&mut self) -> Option<()> {
         let mut depth = 0_usize;
         loop {
             match (self.peek(0), self.peek(1)) {
                 (b'/', b'*') => {
                     depth += 1;
-                    self.at += 2;
+                    self.position += 2;
                 }
                 (b'*', b'/') => {
                     depth -= 1;
-                    self.at += 2;
+                    self.position += 2;
                     if depth == 0 {
                         return Some(());
                     }
                 }
-                _ if self.at >= self.bytes.len() => return None,
-                _ => self.at += 1,
+                _ if self.position >= self.bytes.len() => return None,
+                _ => self.position += 1,
             }
         }
     }
 
     /// Skips a parameter such as `$1`, or a dollar-quoted string. Neither is replaced by `?`.
-    fn dollar(&mut self) -> Option<()> {
-        let start = self.at;
-        self.at += 1;
-        self.skip_while(is_word);
-        let tag = &self.bytes[start..self.at];
+    fn skip_dollar_token(&mut self) -> Option<()> {
+        let start = self.position;
+        self.position += 1;
+        self.skip_while(is_word_byte);
+        let tag = &self.bytes[start..self.position];
         if tag.get(1).is_some_and(u8::is_ascii_digit) || self.peek(0) != b'$' {
             return Some(());
         }
-        self.at += 1;
-        let quote = &self.bytes[start..self.at];
-        let found = self.bytes[self.at..].windows(quote.len()).position(|window| window == quote)?;
-        self.at += found + quote.len();
+        self.position += 1;
+        let quote = &self.bytes[start..self.position];
+        let found = self.bytes[self.position..].windows(quote.len()).position(|window| window == quote)?;
+        self.position += found + quote.len();
         Some(())
     }
 
     /// Skips an identifier, a keyword or a prefixed string (`E'…'`, `B'…'`, `X'…'`, `U&'…'`, `N'…'`). These are never
     /// replaced by `?`.
-    fn word(&mut self) -> Option<()> {
-        let start = self.at;
-        self.skip_while(is_word);
-        let prefix = &self.bytes[start..self.at];
+    fn skip_word(&mut self) -> Option<()> {
+        let start = self.position;
+        self.skip_while(is_word_byte);
+        let prefix = &self.bytes[start..self.position];
         let escapes = prefix.eq_ignore_ascii_case(b"e");
         if self.peek(0) == b'\'' && (escapes || [b"b", b"x", b"n"].iter().any(|p| prefix.eq_ignore_ascii_case(*p))) {
-            return if escapes { self.escaped() } else { self.quoted(b'\'') };
+            return if escapes { self.skip_escape_string() } else { self.skip_quoted(b'\'') };
         }
         if prefix.eq_ignore_ascii_case(b"u") && self.peek(0) == b'&' && self.peek(1) == b'\'' {
-            self.at += 1;
-            return self.quoted(b'\'');
+            self.position += 1;
+            return self.skip_quoted(b'\'');
         }
         Some(())
     }
 
     /// Skips a string with backslash escapes.
-    fn escaped(&mut self) -> Option<()> {
-        self.at += 1;
+    fn skip_escape_string(&mut self) -> Option<()> {
+        self.position += 1;
         loop {
             match (self.peek(0), self.peek(1)) {
-                _ if self.at >= self.bytes.len() => return None,
-                (b'\\', _) | (b'\'', b'\'') => self.at += 2,
+                _ if self.position >= self.bytes.len() => return None,
+                (b'\\', _) | (b'\'', b'\'') => self.position += 2,
                 (b'\'', _) => {
-                    self.at += 1;
+                    self.position += 1;
                     return Some(());
                 }
-                _ => self.at += 1,
+                _ => self.position += 1,
             }
         }
     }
@@ -321,7 +321,7 @@ fn is_word_start(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
 }
 
-fn is_word(byte: u8) -> bool {
+fn is_word_byte(byte: u8) -> bool {
     is_word_start(byte) || byte.is_ascii_digit()
 }
 

@@ -25,9 +25,9 @@ const MAX_UNIONS: usize = 1000;
 /// Maximum nesting depth of parentheses, brackets and CASE that this check tracks. Deeper statements are rejected.
 const MAX_GROUPS: usize = 1000;
 
-/// The kinds of operators. Each kind has its own count and limit, at its index in a [`Lengths`] array.
+/// The kinds of operators. Each kind has its own count and limit, at its index in a [`ChainLengths`] array.
 #[derive(Clone, Copy)]
-enum Kind {
+enum OperatorKind {
     Term,
     Cast,
     Comparison,
@@ -35,36 +35,36 @@ enum Kind {
     Link,
 }
 
-type Lengths = [usize; 4];
+type ChainLengths = [usize; 4];
 
-const LIMITS: Lengths = [MAX_TERMS, MAX_TERMS, MAX_CONDITIONS, MAX_CONDITIONS];
+const LIMITS: ChainLengths = [MAX_TERMS, MAX_TERMS, MAX_CONDITIONS, MAX_CONDITIONS];
 
 /// The lengths of the operator chains (such as `a + b + c`) at one nesting level of parentheses, brackets or CASE.
 #[derive(Default)]
-struct Group {
+struct NestingLevel {
     is_case: bool,
     /// The next AND belongs to a BETWEEN.
     is_between: bool,
     /// The number of operators of each kind in the current chain, such as `a + b + c`.
-    own: Lengths,
+    current_chain: ChainLengths,
     /// For each kind of operator, the longest chain inside the parenthesised operands of the current chain.
     /// For `a + (b + c + d)` it is 2.
-    inner: Lengths,
+    longest_nested: ChainLengths,
     /// For each kind of operator, the length of the longest finished chain at this nesting level.
-    longest: Lengths,
+    longest_finished: ChainLengths,
 }
 
-impl Group {
-    fn add(&mut self, kind: Kind) {
-        self.own[kind as usize] += 1;
+impl NestingLevel {
+    fn add(&mut self, kind: OperatorKind) {
+        self.current_chain[kind as usize] += 1;
     }
 
-    /// Ends the current chains of the first `kinds` operator kinds (in the order of `Kind`). Records each chain's
+    /// Ends the current chains of the first `kinds` operator kinds (in the order of `OperatorKind`). Records each chain's
     /// length in `longest` if it is the longest so far.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
-            self.longest[at] = self.longest[at].max(self.own[at] + self.inner[at]);
-            (self.own[at], self.inner[at]) = (0, 0);
+            self.longest_finished[at] = self.longest_finished[at].max(self.current_chain[at] + self.longest_nested[at]);
+            (self.current_chain[at], self.longest_nested[at]) = (0, 0);
         }
     }
 
@@ -72,23 +72,25 @@ impl Group {
         self.end_chains(LIMITS.len());
     }
 
-    fn word(&mut self, keyword: Keyword) {
+    fn add_keyword(&mut self, keyword: Keyword) {
         use sqlparser::keywords::Keyword as K;
         match keyword {
             K::WHEN | K::THEN | K::ELSE => self.end_item(),
             K::AND if self.is_between => self.is_between = false,
             K::AND | K::OR => {
-                self.end_chains(Kind::Link as usize);
-                self.add(Kind::Link);
+                self.end_chains(OperatorKind::Link as usize);
+                self.add(OperatorKind::Link);
             }
-            K::IS | K::COLLATE | K::AT => self.add(Kind::Cast),
+            K::IS | K::COLLATE | K::AT => self.add(OperatorKind::Cast),
             K::BETWEEN => {
                 self.is_between = true;
-                self.add(Kind::Comparison);
+                self.add(OperatorKind::Comparison);
             }
-            K::IN | K::LIKE | K::ILIKE | K::SIMILAR | K::OVERLAPS | K::OPERATOR => self.add(Kind::Comparison),
+            K::IN | K::LIKE | K::ILIKE | K::SIMILAR | K::OVERLAPS | K::OPERATOR => self.add(OperatorKind::Comparison),
             // The parser also takes these operators of other dialects.
-            K::XOR | K::DIV | K::REGEXP | K::RLIKE | K::GLOB | K::MATCH | K::MEMBER => self.add(Kind::Comparison),
+            K::XOR | K::DIV | K::REGEXP | K::RLIKE | K::GLOB | K::MATCH | K::MEMBER => {
+                self.add(OperatorKind::Comparison)
+            }
             _ => {}
         }
     }
@@ -96,30 +98,31 @@ impl Group {
 
 /// The stack of open parentheses at the current token. `present` is the innermost level.
 #[derive(Default)]
-struct Groups {
-    outer: Vec<Group>,
-    present: Group,
+struct NestingStack {
+    outer: Vec<NestingLevel>,
+    current: NestingLevel,
 }
 
-impl Groups {
+impl NestingStack {
     fn open(&mut self, is_case: bool) {
-        self.outer.push(std::mem::replace(&mut self.present, Group { is_case, ..Group::default() }));
+        self.outer.push(std::mem::replace(&mut self.current, NestingLevel { is_case, ..NestingLevel::default() }));
     }
 
     fn close(&mut self) {
         let Some(parent) = self.outer.pop() else { return };
-        let mut closed = std::mem::replace(&mut self.present, parent);
+        let mut closed = std::mem::replace(&mut self.current, parent);
         closed.end_item();
-        self.present.inner = std::array::from_fn(|at| self.present.inner[at].max(closed.longest[at]));
+        self.current.longest_nested =
+            std::array::from_fn(|at| self.current.longest_nested[at].max(closed.longest_finished[at]));
     }
 }
 
 /// Fails with 54001 if a statement chains too many operators. The count errs on the high side.
-pub(crate) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
+pub(crate) fn check_chain_lengths(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_SET_OPERATIONS)
 }
 
-/// Like [`check`], for a statement that is parsed by PostgreSQL's grammar. It allows more UNIONs.
+/// Like [`check_chain_lengths`], for a statement that is parsed by PostgreSQL's grammar. It allows more UNIONs.
 pub(crate) fn check_for_grammar(tokens: &[TokenWithSpan]) -> SqlResult<()> {
     check_scaled(tokens, 1, MAX_UNIONS)
 }
@@ -135,29 +138,29 @@ pub fn check_text(sql: &str, factor: usize) -> SqlResult<()> {
 }
 
 fn check_scaled(tokens: &[TokenWithSpan], factor: usize, max_sets: usize) -> SqlResult<()> {
-    let (mut groups, mut unions, mut other_sets, mut follows_period) = (Groups::default(), 0, 0, false);
+    let (mut groups, mut unions, mut other_sets, mut follows_period) = (NestingStack::default(), 0, 0, false);
     for token in tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
         match token {
-            Token::Comma => groups.present.end_item(),
+            Token::Comma => groups.current.end_item(),
             Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => {
-                groups.present.add(Kind::Comparison);
+                groups.current.add(OperatorKind::Comparison);
             }
-            Token::DoubleColon => groups.present.add(Kind::Cast),
+            Token::DoubleColon => groups.current.add(OperatorKind::Cast),
             Token::LParen => groups.open(false),
             Token::LBracket => {
-                groups.present.add(Kind::Cast);
+                groups.current.add(OperatorKind::Cast);
                 groups.open(false);
             }
             Token::RParen | Token::RBracket => groups.close(),
             // After a period a keyword is a name.
             Token::Word(word) if word.quote_style.is_none() && !follows_period => match word.keyword {
                 Keyword::CASE => groups.open(true),
-                Keyword::END if groups.present.is_case => groups.close(),
+                Keyword::END if groups.current.is_case => groups.close(),
                 Keyword::UNION => unions += 1,
                 Keyword::INTERSECT | Keyword::EXCEPT => other_sets += 1,
-                keyword => groups.present.word(keyword),
+                keyword => groups.current.add_keyword(keyword),
             },
-            token if is_operator(token) => groups.present.add(Kind::Term),
+            token if is_operator(token) => groups.current.add(OperatorKind::Term),
             _ => {}
         }
         follows_period = *token == Token::Period;
@@ -166,8 +169,8 @@ fn check_scaled(tokens: &[TokenWithSpan], factor: usize, max_sets: usize) -> Sql
         }
     }
     (0..groups.outer.len()).for_each(|_| groups.close());
-    groups.present.end_item();
-    let is_long = groups.present.longest.iter().zip(LIMITS).any(|(length, limit)| *length > limit * factor);
+    groups.current.end_item();
+    let is_long = groups.current.longest_finished.iter().zip(LIMITS).any(|(length, limit)| *length > limit * factor);
     let has_many_sets = other_sets > MAX_SET_OPERATIONS * factor || unions + other_sets > max_sets;
     if is_long || has_many_sets { Err(SqlError::too_complex()) } else { Ok(()) }
 }
@@ -198,7 +201,7 @@ mod tests {
     use super::*;
 
     fn is_taken(text: &str) -> bool {
-        check(&Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().unwrap()).is_ok()
+        check_chain_lengths(&Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().unwrap()).is_ok()
     }
 
     #[test]

@@ -61,7 +61,7 @@ fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
 /// nested too deeply.
 fn check_size(sql: &str) -> SqlResult<()> {
     check_length_in_bytes(sql)?;
-    if nesting(sql) > MAX_DEPTH { Err(SqlError::too_complex()) } else { Ok(()) }
+    if nesting_depth(sql) > MAX_DEPTH { Err(SqlError::too_complex()) } else { Ok(()) }
 }
 
 /// Returns whether the first word of `sql` is one of `keywords`, in any case.
@@ -83,13 +83,15 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     let body = skip_blank(sql);
     match first_word(body) {
         _ if body.is_empty() => Ok(Command::Empty),
-        word if is_among(word, SQLPARSER_WORDS) || body.starts_with('(') => by_sqlparser(sql),
-        word if is_among(word, &["BEGIN", "START", "SET"]) && as_of::may_have_clause(sql) => transaction_as_of(sql),
-        word if is_among(word, DEFINITION_WORDS) => {
-            operator_chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql))
+        word if is_among(word, SQLPARSER_WORDS) || body.starts_with('(') => parse_with_sqlparser(sql),
+        word if is_among(word, &["BEGIN", "START", "SET"]) && as_of::may_have_clause(sql) => {
+            parse_transaction_as_of(sql)
         }
-        word if is_among(word, ANY_DEPTH_WORDS) => by_grammar_at_any_depth(sql),
-        _ => by_grammar(sql),
+        word if is_among(word, DEFINITION_WORDS) => {
+            operator_chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| parse_with_grammar(sql))
+        }
+        word if is_among(word, ANY_DEPTH_WORDS) => parse_without_depth_check(sql),
+        _ => parse_with_grammar(sql),
     }
 }
 
@@ -98,13 +100,13 @@ fn tokenize(sql: &str) -> Option<Vec<TokenWithSpan>> {
 }
 
 /// Parses a query, a write or EXECUTE with sqlparser. Whatever that declines is left to PostgreSQL's grammar.
-fn by_sqlparser(sql: &str) -> SqlResult<Command> {
+fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
     #[cfg(test)]
     tests::SQLPARSER_RUNS.set(tests::SQLPARSER_RUNS.get() + 1);
-    let Some(mut tokens) = tokenize(sql) else { return by_grammar(sql) };
-    if let Err(error) = operator_chains::check(&tokens) {
+    let Some(mut tokens) = tokenize(sql) else { return parse_with_grammar(sql) };
+    if let Err(error) = operator_chains::check_chain_lengths(&tokens) {
         operator_chains::check_for_grammar(&tokens)?;
-        return if as_of::take(tokens)?.1.is_some() { Err(error) } else { by_grammar(sql) };
+        return if as_of::take(tokens)?.1.is_some() { Err(error) } else { parse_with_grammar(sql) };
     }
     let (mut as_of_clause, mut locks) = (None, Vec::new());
     if as_of::may_have_clause(sql) {
@@ -118,12 +120,12 @@ fn by_sqlparser(sql: &str) -> SqlResult<Command> {
     let mut statements = match parser.parse_statements() {
         Ok(statements) => statements.into_iter(),
         Err(ParserError::RecursionLimitExceeded) => return Err(SqlError::too_complex()),
-        Err(_) => return by_grammar(sql),
+        Err(_) => return parse_with_grammar(sql),
     };
     let mut statement = match (statements.next(), statements.next()) {
-        (Some(Statement::Query(query)), None) if has_into(&query.body) => return by_grammar(sql),
+        (Some(Statement::Query(query)), None) if has_into(&query.body) => return parse_with_grammar(sql),
         (Some(statement), None) => statement,
-        (Some(_), Some(_)) => return Err(several_commands()),
+        (Some(_), Some(_)) => return Err(multiple_commands_error()),
         (None, _) => return Ok(Command::Empty),
     };
     if !locks.is_empty() {
@@ -144,14 +146,14 @@ fn by_sqlparser(sql: &str) -> SqlResult<Command> {
         (rows @ (Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)), None) => {
             Ok(Command::Sql(Arc::new(rows)))
         }
-        (_, None) => by_grammar(sql),
+        (_, None) => parse_with_grammar(sql),
     }
 }
 
 /// Parses a BEGIN or SET that may have AS OF SYSTEM TIME, which PostgreSQL's grammar lacks.
-fn transaction_as_of(sql: &str) -> SqlResult<Command> {
+fn parse_transaction_as_of(sql: &str) -> SqlResult<Command> {
     let Some((tokens, Some((time, span)))) = tokenize(sql).map(as_of::take).transpose()? else {
-        return by_grammar(sql);
+        return parse_with_grammar(sql);
     };
     let text = as_of::without_clause(sql, span);
     let words = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_) | Token::SemiColon));
@@ -163,9 +165,9 @@ fn transaction_as_of(sql: &str) -> SqlResult<Command> {
             let modes = TransactionModes { scope, isolation: None, read_only: None, deferrable: None };
             Arc::new(ControlStatement::Transaction(TransactionControl::Modes(modes)))
         }
-        _ => match by_grammar(&text) {
+        _ => match parse_with_grammar(&text) {
             Ok(Command::Control(statement)) => statement,
-            _ => return by_grammar(sql),
+            _ => return parse_with_grammar(sql),
         },
     };
     match &*statement {
@@ -191,40 +193,40 @@ fn has_into(body: &ast::SetExpr) -> bool {
     }
 }
 
-fn several_commands() -> SqlError {
+fn multiple_commands_error() -> SqlError {
     SqlError::syntax("cannot insert multiple commands into a prepared statement")
 }
 
 /// Parses a statement with PostgreSQL's grammar. Fails with 54001 if it is nested too deeply.
-fn by_grammar(sql: &str) -> SqlResult<Command> {
-    check_size(sql).and_then(|()| by_grammar_at_any_depth(sql))
+fn parse_with_grammar(sql: &str) -> SqlResult<Command> {
+    check_size(sql).and_then(|()| parse_without_depth_check(sql))
 }
 
-fn by_grammar_at_any_depth(sql: &str) -> SqlResult<Command> {
+fn parse_without_depth_check(sql: &str) -> SqlResult<Command> {
     let located = |error| SqlError::located(error, sql);
     let worded = |error| if begins_with(sql, &["COPY"]) { pg::pg15::worded(error) } else { error };
     let mut statements = pg::parse(sql).map_err(worded).map_err(located)?;
     let Some(parsed) = statements.pop() else { return Ok(Command::Empty) };
     if !statements.is_empty() {
-        return Err(several_commands());
+        return Err(multiple_commands_error());
     }
     Ok(match parsed.subject() {
         Subject::Rows => Command::Rows(Some(Arc::new(parsed))),
         Subject::Control if let Some(statement) = ControlStatement::of(&parsed) => {
             Command::Control(Arc::new(statement))
         }
-        Subject::Copy => Command::Copy(Arc::new(copy::read(&parsed, sql)?)),
-        Subject::Explain => Command::Explain(Arc::new(inner::explain(&parsed, sql)?)),
-        Subject::Prepare => Command::Prepare(Arc::new(inner::prepare(&parsed, sql)?)),
-        Subject::Execute => Command::Execute(Arc::new(inner::execute(&parsed, sql)?)),
-        Subject::Declare => Command::Declare(Arc::new(cursor::declare(&parsed, sql)?)),
+        Subject::Copy => Command::Copy(Arc::new(copy::parse_copy(&parsed, sql)?)),
+        Subject::Explain => Command::Explain(Arc::new(inner::parse_explain(&parsed, sql)?)),
+        Subject::Prepare => Command::Prepare(Arc::new(inner::parse_prepare(&parsed, sql)?)),
+        Subject::Execute => Command::Execute(Arc::new(inner::parse_execute(&parsed, sql)?)),
+        Subject::Declare => Command::Declare(Arc::new(cursor::parse_declare(&parsed, sql)?)),
         Subject::Fetch => Command::Fetch(Arc::new(pg::Fetch::of(&parsed).map_err(located)?)),
         _ => Command::Utility(Arc::new(parsed)),
     })
 }
 
 /// Returns an upper bound of a text's nesting depth of parentheses and brackets. Those in strings count too.
-fn nesting(sql: &str) -> usize {
+fn nesting_depth(sql: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     for byte in sql.bytes() {
         match byte {
@@ -244,7 +246,7 @@ pub fn syntax(error: ParserError, sql: &str) -> SqlError {
         ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
     };
     let (what, place) = text.rsplit_once(" at Line: ").unwrap_or((&text, ""));
-    let position = position(place, sql);
+    let position = error_position(place, sql);
     let error = match what.rsplit_once("found: ") {
         Some((expected, "EOF")) => {
             SqlError::syntax("syntax error at end of input").with_detail(expected.trim_end_matches(", ").to_owned())
@@ -260,7 +262,7 @@ pub fn syntax(error: ParserError, sql: &str) -> SqlError {
 }
 
 /// Converts the end of a parser message, such as `3, Column: 7`, to a 1-based character position.
-fn position(place: &str, sql: &str) -> Option<u32> {
+fn error_position(place: &str, sql: &str) -> Option<u32> {
     let (line, column) = place.split_once(", Column: ")?;
     characters(sql, line.trim().parse().ok()?, column.trim().parse().ok()?)
 }

@@ -48,12 +48,12 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<Ro
                 rest.extend(spelled.map(|word| TokenWithSpan::new(word, token.span)));
             }
             _ => {
-                let mut words = Words { tokens: &tokens, at };
-                if words.word("FOR")
-                    && let Some(mode) = words.mode()
+                let mut words = TokenCursor { tokens: &tokens, position: at };
+                if words.consume_keyword("FOR")
+                    && let Some(mode) = words.parse_lock_mode()
                 {
-                    clauses.push(words.clause(mode)?);
-                    at = words.at;
+                    clauses.push(words.parse_clause(mode)?);
+                    at = words.position;
                     continue;
                 }
             }
@@ -83,65 +83,65 @@ fn clause_tokens(clause: RowLockClause) -> Vec<Token> {
 }
 
 /// A cursor over a statement's tokens that skips whitespace.
-struct Words<'a> {
+struct TokenCursor<'a> {
     tokens: &'a [TokenWithSpan],
-    at: usize,
+    position: usize,
 }
 
-impl Words<'_> {
+impl TokenCursor<'_> {
     fn peek(&self) -> Option<(usize, &Token)> {
         let blank = |token: &Token| matches!(token, Token::Whitespace(_));
-        let rest = self.tokens.iter().enumerate().skip(self.at);
+        let rest = self.tokens.iter().enumerate().skip(self.position);
         rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !blank(token))
     }
 
-    fn word(&mut self, keyword: &str) -> bool {
+    fn consume_keyword(&mut self, keyword: &str) -> bool {
         match self.peek() {
             Some((at, Token::Word(Word { value, quote_style: None, .. }))) if value.eq_ignore_ascii_case(keyword) => {
-                self.at = at + 1;
+                self.position = at + 1;
                 true
             }
             _ => false,
         }
     }
 
-    fn words(&mut self, keywords: &[&str]) -> bool {
-        let before = self.at;
-        let all = keywords.iter().all(|word| self.word(word));
+    fn consume_keywords(&mut self, keywords: &[&str]) -> bool {
+        let before = self.position;
+        let all = keywords.iter().all(|word| self.consume_keyword(word));
         if !all {
-            self.at = before;
+            self.position = before;
         }
         all
     }
 
-    fn mode(&mut self) -> Option<RowLockMode> {
+    fn parse_lock_mode(&mut self) -> Option<RowLockMode> {
         let modes: [(&[&str], RowLockMode); 4] = [
             (&["UPDATE"], RowLockMode::Update),
             (&["NO", "KEY", "UPDATE"], RowLockMode::NoKeyUpdate),
             (&["SHARE"], RowLockMode::Share),
             (&["KEY", "SHARE"], RowLockMode::KeyShare),
         ];
-        modes.into_iter().find(|(words, _)| self.words(words)).map(|(_, mode)| mode)
+        modes.into_iter().find(|(words, _)| self.consume_keywords(words)).map(|(_, mode)| mode)
     }
 
-    fn clause(&mut self, mode: RowLockMode) -> SqlResult<RowLockClause> {
+    fn parse_clause(&mut self, mode: RowLockMode) -> SqlResult<RowLockClause> {
         let mut of = Vec::new();
-        if self.word("OF") {
+        if self.consume_keyword("OF") {
             loop {
                 let Some((at, Token::Word(word))) = self.peek() else {
                     return Err(SqlError::syntax("syntax error: FOR … OF needs the name of a table"));
                 };
                 of.push(word.clone().into_ident(self.tokens[at].span));
-                self.at = at + 1;
+                self.position = at + 1;
                 match self.peek() {
-                    Some((at, Token::Comma)) => self.at = at + 1,
+                    Some((at, Token::Comma)) => self.position = at + 1,
                     _ => break,
                 }
             }
         }
-        let on_locked = if self.word("NOWAIT") {
+        let on_locked = if self.consume_keyword("NOWAIT") {
             OnLocked::Refuse
-        } else if self.words(&["SKIP", "LOCKED"]) {
+        } else if self.consume_keywords(&["SKIP", "LOCKED"]) {
             OnLocked::Skip
         } else {
             OnLocked::Wait

@@ -10,15 +10,16 @@ pub fn split(sql: &str) -> Vec<&str> {
     while at < bytes.len() {
         match bytes[at] {
             b';' if parentheses == 0 && blocks == 0 => {
-                push(&sql[start..at], &mut statements);
+                push_unless_blank(&sql[start..at], &mut statements);
                 at += 1;
                 start = at;
                 continue;
             }
             b'(' => parentheses += 1,
             b')' => parentheses = parentheses.saturating_sub(1),
-            byte if is_word(byte) && (at == 0 || !is_word(bytes[at - 1])) => {
-                let end = bytes[at..].iter().position(|byte| !is_word(*byte)).map_or(bytes.len(), |length| at + length);
+            byte if is_word_byte(byte) && (at == 0 || !is_word_byte(bytes[at - 1])) => {
+                let end =
+                    bytes[at..].iter().position(|byte| !is_word_byte(*byte)).map_or(bytes.len(), |length| at + length);
                 let word = &sql[at..end];
                 let is = |name: &str| word.eq_ignore_ascii_case(name);
                 match blocks {
@@ -33,11 +34,11 @@ pub fn split(sql: &str) -> Vec<&str> {
         }
         at = token_end(bytes, at);
     }
-    push(&sql[start..], &mut statements);
+    push_unless_blank(&sql[start..], &mut statements);
     statements
 }
 
-fn push<'a>(statement: &'a str, statements: &mut Vec<&'a str>) {
+fn push_unless_blank<'a>(statement: &'a str, statements: &mut Vec<&'a str>) {
     if !is_blank(statement) {
         statements.push(statement);
     }
@@ -73,14 +74,14 @@ fn token_end(bytes: &[u8], at: usize) -> usize {
     };
     match bytes[at] {
         b'\'' => {
-            let escapes = at > 0 && matches!(bytes[at - 1], b'e' | b'E') && (at < 2 || !is_word(bytes[at - 2]));
+            let escapes = at > 0 && matches!(bytes[at - 1], b'e' | b'E') && (at < 2 || !is_word_byte(bytes[at - 2]));
             quoted_end(bytes, at, escapes)
         }
         b'"' => find(at + 1, b"\""),
         b'-' if bytes[at..].starts_with(b"--") => find(at, b"\n"),
         b'/' if bytes[at..].starts_with(b"/*") => comment_end(bytes, at),
-        b'$' if at == 0 || !is_word(bytes[at - 1]) => {
-            let tag = bytes[at + 1..].iter().take_while(|byte| is_word(**byte)).count();
+        b'$' if at == 0 || !is_word_byte(bytes[at - 1]) => {
+            let tag = bytes[at + 1..].iter().take_while(|byte| is_word_byte(**byte)).count();
             let close = at + 1 + tag;
             let numbered = bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
             if bytes.get(close) == Some(&b'$') && !numbered {
@@ -121,7 +122,7 @@ fn comment_end(bytes: &[u8], at: usize) -> usize {
     at.min(bytes.len())
 }
 
-fn is_word(byte: u8) -> bool {
+fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
 

@@ -74,21 +74,21 @@ pub enum SplitPoints {
 pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     // The regular parser reports lexical errors.
     let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location() else { return Ok(None) };
-    let Some(at) = clause(&tokens) else { return Ok(None) };
+    let Some(at) = find_split_clause(&tokens) else { return Ok(None) };
     let (head, tail) = tokens.split_at(at);
-    operator_chains::check(&tokens)?;
+    operator_chains::check_chain_lengths(&tokens)?;
     let mut parser = parser(head);
     let target = match parser.parse_keyword(Keyword::ALTER) {
-        true => alter_target(parser).map_err(|error| syntax(error, sql))?,
-        false => create_table_target(&text_before(sql, &tokens[at]), database)?,
+        true => parse_alter_target(parser).map_err(|error| syntax(error, sql))?,
+        false => parse_create_target(&text_before(sql, &tokens[at]), database)?,
     };
-    Ok(Some(SplitStatement { target, borders: borders(tail).map_err(|error| syntax(error, sql))? }))
+    Ok(Some(SplitStatement { target, borders: parse_split_points(tail).map_err(|error| syntax(error, sql))? }))
 }
 
 /// Returns a statement's text without its SPLIT clause, or `None` if it has none.
 pub fn without_clause(sql: &str) -> Option<String> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
-    Some(text_before(sql, &tokens[clause(&tokens)?]))
+    Some(text_before(sql, &tokens[find_split_clause(&tokens)?]))
 }
 
 /// Returns the text before a token.
@@ -102,7 +102,7 @@ fn is_word(token: &TokenWithSpan, word: &str) -> bool {
 }
 
 /// Returns the index of the first `SPLIT AT` or `SPLIT INTO` outside of parentheses.
-fn clause(tokens: &[TokenWithSpan]) -> Option<usize> {
+fn find_split_clause(tokens: &[TokenWithSpan]) -> Option<usize> {
     let mut depth = 0;
     for (at, token) in tokens.iter().enumerate() {
         match &token.token {
@@ -124,14 +124,14 @@ fn parser(tokens: &[TokenWithSpan]) -> Parser<'static> {
     Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens.to_vec())
 }
 
-fn end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
+fn expect_end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
     // The text of a prepared statement may still end with a semicolon.
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF).map(drop)
 }
 
 /// Parses the CREATE TABLE before the clause.
-fn create_table_target(sql: &str, database: &str) -> SqlResult<Target> {
+fn parse_create_target(sql: &str, database: &str) -> SqlResult<Target> {
     if let Command::Utility(parsed) = parse_one(sql)?
         && let Some(Utility::Ddl(ddl)) =
             Utility::of(&parsed, database).map_err(|error| SqlError::located(error, sql))?
@@ -143,18 +143,18 @@ fn create_table_target(sql: &str, database: &str) -> SqlResult<Target> {
 }
 
 /// Parses the relation that follows ALTER.
-fn alter_target(mut parser: Parser<'_>) -> Result<Target, ParserError> {
+fn parse_alter_target(mut parser: Parser<'_>) -> Result<Target, ParserError> {
     let table = parser.parse_keyword(Keyword::TABLE);
     if !table {
         parser.expect_keyword(Keyword::INDEX)?;
     }
     let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
     let name = parser.parse_object_name(false)?;
-    end(&mut parser)?;
+    expect_end(&mut parser)?;
     Ok(if table { Target::Table { name, if_exists } } else { Target::Index { name, if_exists } })
 }
 
-fn borders(tail: &[TokenWithSpan]) -> Result<SplitPoints, ParserError> {
+fn parse_split_points(tail: &[TokenWithSpan]) -> Result<SplitPoints, ParserError> {
     let mut parser = parser(tail);
     parser.next_token();
     let borders = if parser.parse_keyword(Keyword::AT) {
@@ -167,13 +167,13 @@ fn borders(tail: &[TokenWithSpan]) -> Result<SplitPoints, ParserError> {
         if is_word(&parser.peek_token(), "regions") {
             parser.next_token();
         }
-        SplitPoints::Into { regions, between: between(&mut parser)? }
+        SplitPoints::Into { regions, between: parse_between(&mut parser)? }
     };
-    end(&mut parser)?;
+    expect_end(&mut parser)?;
     Ok(borders)
 }
 
-fn between(parser: &mut Parser<'_>) -> Result<Option<Box<(Expr, Expr)>>, ParserError> {
+fn parse_between(parser: &mut Parser<'_>) -> Result<Option<Box<(Expr, Expr)>>, ParserError> {
     if !parser.parse_keyword(Keyword::BETWEEN) {
         return Ok(None);
     }

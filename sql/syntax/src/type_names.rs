@@ -29,15 +29,15 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
         D::Numeric(size) | D::Decimal(size) | D::Dec(size) => numeric(size)?,
         D::Text => PgType::Text.plain(),
         D::Varchar(length) | D::CharacterVarying(length) | D::CharVarying(length) => {
-            characters(PgType::Varchar, length.as_ref(), None)?
+            character_type(PgType::Varchar, length.as_ref(), None)?
         }
-        D::Char(length) | D::Character(length) => characters(PgType::Bpchar, length.as_ref(), Some(1))?,
+        D::Char(length) | D::Character(length) => character_type(PgType::Bpchar, length.as_ref(), Some(1))?,
         D::Bytea => PgType::Bytea.plain(),
         D::Date => PgType::Date.plain(),
         D::Timestamp(precision, zone) => timestamp(*precision, zone)?,
         D::Uuid => PgType::Uuid.plain(),
         D::Regclass => PgType::Regclass.plain(),
-        D::Custom(name, arguments) => custom(name, arguments)?,
+        D::Custom(name, arguments) => resolve_custom_type(name, arguments)?,
         D::Array(ArrayElemTypeDef::SquareBracket(element, _)) => {
             let element = column_type(element)?;
             match element.pg_type.array() {
@@ -54,7 +54,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
 /// Resolves a type name with PostgreSQL's own grammar and built-in types. Fails with 42704 if it is unknown.
 pub fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     let (oid, type_mod) = pg::io::named(name, &pg::SessionSnapshot::default())?;
-    let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined(name))?;
+    let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined_type_error(name))?;
     Ok(ColumnType { pg_type, type_mod })
 }
 
@@ -72,7 +72,7 @@ pub fn named(name: &str) -> SqlResult<PgType> {
     });
     match parsed {
         Ok(data_type) => column_type(&data_type).map(|named| named.pg_type),
-        Err(_) => Err(undefined(name)),
+        Err(_) => Err(undefined_type_error(name)),
     }
 }
 
@@ -84,7 +84,7 @@ fn numeric(size: &ExactNumberInfo) -> SqlResult<ColumnType> {
     }
 }
 
-fn characters(pg_type: PgType, length: Option<&CharacterLength>, default: Option<u64>) -> SqlResult<ColumnType> {
+fn character_type(pg_type: PgType, length: Option<&CharacterLength>, default: Option<u64>) -> SqlResult<ColumnType> {
     match (length, default) {
         (Some(CharacterLength::IntegerLength { length, .. }), _) => ColumnType::characters(pg_type, *length),
         (None, Some(default)) => ColumnType::characters(pg_type, default),
@@ -102,7 +102,7 @@ fn timestamp(precision: Option<u64>, zone: &TimezoneInfo) -> SqlResult<ColumnTyp
 }
 
 /// Resolves a type name that sqlparser has no keyword for, such as `oid`, `name`, `pg_catalog.int4` or `"char"`.
-fn custom(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
+fn resolve_custom_type(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     let modified = match arguments {
         [] => name.to_string(),
@@ -122,6 +122,6 @@ fn custom(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
     }
 }
 
-fn undefined(name: &str) -> SqlError {
+fn undefined_type_error(name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
 }

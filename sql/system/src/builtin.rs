@@ -14,7 +14,7 @@ use catalog::{
 };
 use pg::{ObjectKind, Value};
 
-use super::functions::expression_of;
+use super::functions::expression_placeholder;
 
 /// The system tables whose rows the PostgreSQL emulation (crate `pg`) supplies, both for built-in and for user-defined
 /// objects.
@@ -103,7 +103,7 @@ fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlR
 
 /// Returns the rows for PostgreSQL's built-in objects in a system table.
 pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
-    read(&Arc::new(pg::AnalyzerCatalog::new()), table, name, false)
+    analyzer_rows(&Arc::new(pg::AnalyzerCatalog::new()), table, name, false)
 }
 
 /// Returns the rows of the system table `name` that describe the objects in `groups`, sorted by the oid in the first
@@ -112,7 +112,7 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
     let (mut all, oid) = (Vec::new(), |row: &Vec<Value>| row[0].as_oid().unwrap_or_default());
     for Group { ids, kept } in groups {
         let is_member = |oid| pg::oids::object_of(oid).or(pg::oids::table_of(oid)).is_some_and(|id| ids.contains(&id));
-        let rows = kept.rows(name, || read(&kept.names, table, name, true))?;
+        let rows = kept.rows(name, || analyzer_rows(&kept.names, table, name, true))?;
         all.extend(rows.iter().filter(|row| is_member(oid(row))).cloned());
     }
     all.sort_by_key(oid);
@@ -120,7 +120,12 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 }
 
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
-fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+fn analyzer_rows(
+    names: &Arc<pg::AnalyzerCatalog>,
+    table: &SystemTable,
+    name: &str,
+    of_users: bool,
+) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
     // The analyser numbers temporary schemas by itself.
     if let Some(at) = table.columns().iter().position(|(column, _)| of_users && column.ends_with("namespace")) {
@@ -135,7 +140,7 @@ fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_us
     // `pg_get_expr` can show.
     if let Some(stored) = table.place("conbin").or(table.place("proargdefaults")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
-            row[stored] = Value::Text(expression_of(row[0].as_oid().unwrap_or_default()));
+            row[stored] = Value::Text(expression_placeholder(row[0].as_oid().unwrap_or_default()));
         }
     }
     // Later PostgreSQL versions list a domain's NOT NULL as a constraint. Omit those rows.

@@ -41,7 +41,7 @@ const EXPRESSION_OF: &str = "expression of ";
 
 /// Returns the placeholder that a system table shows for a constraint's expression or a function's argument defaults.
 /// `pg_get_expr` expands it.
-pub(crate) fn expression_of(oid: u32) -> String {
+pub(crate) fn expression_placeholder(oid: u32) -> String {
     format!("{EXPRESSION_OF}{oid}")
 }
 
@@ -58,16 +58,16 @@ const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
 pub struct FunctionCatalog(Arc<CatalogSnapshot>);
 
 /// The implementation of a function. It is called only with non-NULL arguments.
-type Body = fn(&FunctionCatalog, &[Datum]) -> SqlResult<Datum>;
+type FunctionImpl = fn(&FunctionCatalog, &[Datum]) -> SqlResult<Datum>;
 
 /// The functions by name. The privilege functions are in [`privilege_inquiry`].
-const FUNCTIONS: &[(&str, Body)] = &[
+const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     (pg::partition_tree::PARENT, |names, a| {
-        let Some((table, oid)) = names.tree_member(&a[0]) else { return Ok(Datum::Null) };
+        let Some((table, oid)) = names.partition_tree_member(&a[0]) else { return Ok(Datum::Null) };
         Ok(Datum::Oid(names.parent_oid(table, oid).filter(|_| !names.0.is_detach_pending(table.id)).unwrap_or(0)))
     }),
     (pg::partition_tree::CHILD, |names, a| {
-        let member = names.tree_member(&a[0]).filter(|(table, _)| table.family.partitioned_by.is_some());
+        let member = names.partition_tree_member(&a[0]).filter(|(table, _)| table.family.partitioned_by.is_some());
         let Some((table, oid)) = member else { return Ok(Datum::Null) };
         let children = table
             .family
@@ -76,49 +76,49 @@ const FUNCTIONS: &[(&str, Body)] = &[
             .filter(|id| !names.0.omits_partition(**id))
             .filter_map(|id| names.0.by_id(*id));
         let mut below = children.filter_map(|child| names.child_oid(child, oid));
-        Ok(Datum::Oid(number(&a[1]).and_then(|at| below.nth(at as usize)).unwrap_or(0)))
+        Ok(Datum::Oid(as_oid(&a[1]).and_then(|at| below.nth(at as usize)).unwrap_or(0)))
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
     ("pg_collation_actual_version", |names, a| {
-        crate::objects::pg_collation::actual_version(&names.0, number(&a[0]).unwrap_or(0))
+        crate::objects::pg_collation::actual_version(&names.0, as_oid(&a[0]).unwrap_or(0))
     }),
     ("pg_database_collation_actual_version", |names, a| {
-        let database = names.0.databases().find(|own| Some(oids::database(own.id)) == number(&a[0]));
+        let database = names.0.databases().find(|own| Some(oids::database(own.id)) == as_oid(&a[0]));
         Ok(database.map_or(Datum::Null, |own| crate::objects::pg_collation::database_version(&names.0, own.id)))
     }),
     ("pg_index_column_has_property", |names, a| {
-        let index = names.any_index(&a[0]);
+        let index = names.find_index(&a[0]);
         Ok(index
-            .and_then(|index| index.column_property(&names.0, a[1].as_i64()?, text(&a[2])))
+            .and_then(|index| index.column_property(&names.0, a[1].as_i64()?, as_text(&a[2])))
             .map_or(Datum::Null, Datum::Bool))
     }),
     ("pg_index_has_property", |names, a| {
-        Ok(names.any_index(&a[0]).and_then(|index| index.property(text(&a[1]))).map_or(Datum::Null, Datum::Bool))
+        Ok(names.find_index(&a[0]).and_then(|index| index.property(as_text(&a[1]))).map_or(Datum::Null, Datum::Bool))
     }),
-    ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_collation_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_column_is_updatable", |names, a| match names.table_of(&a[0]) {
         Some(table) => Ok(Datum::Bool(table.family.materialized.is_none() && a[1].as_i64() > Some(0))),
         None => names.is_updatable(COLUMN_IS_UPDATABLE, a),
     }),
     ("pg_conversion_is_visible", |_, _| Ok(Datum::Bool(true))),
     ("pg_describe_object", |names, a| {
-        let [class, oid, column] = [0, 1, 2].map(|at| number(&a[at]).unwrap_or(0));
+        let [class, oid, column] = [0, 1, 2].map(|at| as_oid(&a[at]).unwrap_or(0));
         let address = Address { class, oid, column };
         match names.0.entity(address) {
             Some(_) => Ok(Datum::text(names.0.described(address))),
             None if let Some(text) = crate::relations::internal_objects::description(&names.0, address) => {
                 Ok(Datum::text(text))
             }
-            None => match super::object_address::described(&names.0, address)? {
+            None => match super::object_address::describe_global_object(&names.0, address)? {
                 Some(shown) => Ok(shown.map_or(Datum::Null, Datum::text)),
-                None => names.inquire(DESCRIBE_OBJECT, &a[1], a),
+                None => names.call_object_function(DESCRIBE_OBJECT, &a[1], a),
             },
         }
     }),
     ("pg_filenode_relation", |names, a| {
-        let is_default = matches!(number(&a[0]), Some(0 | oids::TABLESPACE));
-        let found = names.class_column("relfilenode", &a[1], "oid")?.filter(|_| is_default && number(&a[1]) != Some(0));
+        let is_default = matches!(as_oid(&a[0]), Some(0 | oids::TABLESPACE));
+        let found = names.class_column("relfilenode", &a[1], "oid")?.filter(|_| is_default && as_oid(&a[1]) != Some(0));
         let is_temporary = |oid: &u32| {
             names
                 .0
@@ -128,15 +128,15 @@ const FUNCTIONS: &[(&str, Body)] = &[
         };
         Ok(found.filter(|oid| !is_temporary(oid)).map_or(Datum::Null, Datum::Oid))
     }),
-    ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_get_constraintdef", FunctionCatalog::constraint),
-    ("pg_get_expr", |names, a| match text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {
+    ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
+    ("pg_get_constraintdef", FunctionCatalog::get_constraintdef),
+    ("pg_get_expr", |names, a| match as_text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {
         Some(oid) => names.stored_expression(oid, is_true(a.get(2))),
-        None => Ok(Datum::text(names.shown_expression(text(&a[0]), a.get(2)))),
+        None => Ok(Datum::text(names.deparse_expression(as_text(&a[0]), a.get(2)))),
     }),
     ("pg_get_function_arg_default", |names, a| {
         let schemas = names.schemas();
-        let object = number(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
+        let object = as_oid(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
         let (Some(object), Some(number)) = (object, a[1].as_i64()) else { return Ok(Datum::Null) };
         let oid = oids::view(object.id);
         let default =
@@ -150,8 +150,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_functiondef", |names, a| shown(&names.0, DefinitionFunction::Function, a)),
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
-        let shown =
-            names.table_of(&a[0]).map(|table| crate::relations::pg_partitioned_table::constraint(&names.0, table));
+        let shown = names
+            .table_of(&a[0])
+            .map(|table| crate::relations::pg_partitioned_table::constraint_definition(&names.0, table));
         Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_partkeydef", |names, a| {
@@ -160,19 +161,19 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Ok(shown.transpose()?.flatten().map_or(Datum::Null, Datum::text))
     }),
     ("pg_get_replica_identity_index", |names, a| names.replica_identity_index(&a[0])),
-    ("pg_get_ruledef", FunctionCatalog::rule),
+    ("pg_get_ruledef", FunctionCatalog::get_ruledef),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
-    ("pg_get_statisticsobjdef", |names, a| names.statistics(pg::STATISTICS_DEFINITION, &a[0])),
-    ("pg_get_statisticsobjdef_columns", |names, a| names.statistics(pg::STATISTICS_COLUMNS, &a[0])),
-    ("pg_get_statisticsobjdef_expressions", |names, a| names.statistics(pg::STATISTICS_EXPRESSIONS, &a[0])),
+    ("pg_get_statisticsobjdef", |names, a| names.statistics_object_def(pg::STATISTICS_DEFINITION, &a[0])),
+    ("pg_get_statisticsobjdef_columns", |names, a| names.statistics_object_def(pg::STATISTICS_COLUMNS, &a[0])),
+    ("pg_get_statisticsobjdef_expressions", |names, a| names.statistics_object_def(pg::STATISTICS_EXPRESSIONS, &a[0])),
     ("pg_get_triggerdef", |names, a| {
-        match number(&a[0]).and_then(|oid| crate::relations::internal_triggers::with_oid(&names.0, oid)) {
+        match as_oid(&a[0]).and_then(|oid| crate::relations::internal_triggers::with_oid(&names.0, oid)) {
             Some(trigger) => Ok(Datum::text(trigger.definition(&names.0, is_true(a.get(1))))),
             None => shown(&names.0, DefinitionFunction::Trigger, a),
         }
     }),
     ("pg_get_userbyid", |names, a| {
-        let oid = number(&a[0]).unwrap_or(0);
+        let oid = as_oid(&a[0]).unwrap_or(0);
         Ok(Datum::text(
             names.0.roles().by_oid(oid).map_or_else(|| format!("unknown (OID={oid})"), |role| role.name.clone()),
         ))
@@ -186,21 +187,21 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
     ("pg_is_other_temp_schema", |names, a| {
-        let others = oids::temporary_schemas(&names.0).into_iter().filter(|schema| *schema != names.own_temporary());
-        Ok(Datum::Bool(others.into_iter().any(|schema| Some(oids::temporary(schema)) == number(&a[0]))))
+        let others = oids::temporary_schemas(&names.0).into_iter().filter(|schema| *schema != names.own_temp_schema());
+        Ok(Datum::Bool(others.into_iter().any(|schema| Some(oids::temporary(schema)) == as_oid(&a[0]))))
     }),
     ("pg_my_temp_schema", |names, _| {
-        let own = Some(names.own_temporary()).filter(|schema| !schema.is_empty());
+        let own = Some(names.own_temp_schema()).filter(|schema| !schema.is_empty());
         Ok(Datum::Oid(own.map_or(0, oids::temporary)))
     }),
-    ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_operator_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_opfamily_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_opclass_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
+    ("pg_operator_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
+    ("pg_opfamily_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_relation_filenode", |names, a| {
         Ok(names.class_column("oid", &a[0], "relfilenode")?.filter(|file| *file != 0).map_or(Datum::Null, Datum::Oid))
     }),
     ("pg_relation_is_publishable", |names, a| {
-        let exists = number(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
+        let exists = as_oid(&a[0]).and_then(|oid| names.0.securable(oid)).is_some();
         Ok(if exists {
             Datum::Bool(names.table_of(&a[0]).is_some_and(|own| own.is_publishable()))
         } else {
@@ -211,13 +212,14 @@ const FUNCTIONS: &[(&str, Body)] = &[
         Some(table) => Ok(Datum::Int4(if table.family.materialized.is_none() { ALL_CHANGES } else { 0 })),
         None => names.is_updatable(RELATION_IS_UPDATABLE, a),
     }),
-    ("pg_statistics_obj_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_statistics_obj_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_table_is_visible", |names, a| Ok(Datum::Bool(names.is_visible(&a[0])))),
     ("pg_tablespace_location", |_, _| Ok(Datum::text(""))),
-    ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
+    ("pg_type_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("shobj_description", |names, a| {
         let mut comments = crate::objects::pg_shdescription::comments(&names.0);
-        let found = comments.find(|((class, _), subject, _)| Some(*subject) == number(&a[0]) && text(&a[1]) == *class);
+        let found =
+            comments.find(|((class, _), subject, _)| Some(*subject) == as_oid(&a[0]) && as_text(&a[1]) == *class);
         Ok(found.map_or(Datum::Null, |(.., comment)| Datum::text(comment)))
     }),
 ];
@@ -226,7 +228,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
 pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let names = FunctionCatalog(Arc::clone(snapshot));
     // The comments on large objects are not part of the catalog.
-    if name == "obj_description" && arguments.get(1).is_some_and(|class| text(class) == "pg_largeobject") {
+    if name == "obj_description" && arguments.get(1).is_some_and(|class| as_text(class) == "pg_largeobject") {
         return None;
     }
     if name == "format_type" {
@@ -239,7 +241,7 @@ pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) ->
     Some(if arguments.iter().any(Datum::is_null) { Ok(Datum::Null) } else { body(&names, arguments) })
 }
 
-fn text(datum: &Datum) -> &str {
+fn as_text(datum: &Datum) -> &str {
     match datum {
         Datum::Text(text) => text.as_str(),
         _ => "",
@@ -252,7 +254,7 @@ fn is_true(datum: Option<&Datum>) -> bool {
 
 /// Returns the SQL name of the type `oid` with its modifier, such as `numeric(8,2)`.
 fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
-    let Some(oid) = number(oid) else { return Datum::Null };
+    let Some(oid) = as_oid(oid) else { return Datum::Null };
     // As in PostgreSQL, a NULL modifier and -1 give different results. With NULL, the type's plain name is shown. With
     // -1, `character` is shown as `bpchar` and `bit` is quoted, because the plain names imply a length of 1.
     Datum::text(match (PgType::from_oid(oid), type_mod.as_i64().and_then(|value| i32::try_from(value).ok())) {
@@ -263,7 +265,7 @@ fn format_type(oid: &Datum, type_mod: &Datum) -> Datum {
     })
 }
 
-fn number(datum: &Datum) -> Option<u32> {
+fn as_oid(datum: &Datum) -> Option<u32> {
     datum.as_i64().and_then(|value| u32::try_from(value).ok())
 }
 
@@ -280,7 +282,7 @@ pub fn shown(
     };
     let oid = match arguments {
         [Datum::Text(name), ..] => function(name.as_str()),
-        [oid, ..] => number(oid),
+        [oid, ..] => as_oid(oid),
         [] => None,
     };
     let Some(oid) = oid else { return Ok(Datum::Null) };
@@ -324,7 +326,7 @@ fn stored_text(function: DefinitionFunction, object: &Object) -> Option<String> 
 
 /// The id of the table, index, sequence or constraint with that oid.
 fn id_of(datum: &Datum) -> Option<u32> {
-    number(datum).and_then(pg::oids::id_of)
+    as_oid(datum).and_then(pg::oids::id_of)
 }
 
 impl FunctionCatalog {
@@ -338,7 +340,7 @@ impl FunctionCatalog {
             }
             Some(_) => return Ok(Datum::Null),
         };
-        let object = number(oid);
+        let object = as_oid(oid);
         let is_it = |Description { subject: described_subject, .. }: &Description| {
             Some(described_subject.oid) == object
                 && i64::from(described_subject.column) == column
@@ -355,7 +357,7 @@ impl FunctionCatalog {
     }
 
     /// The schema of the session's temporary relations; empty while it has none.
-    fn own_temporary(&self) -> &str {
+    fn own_temp_schema(&self) -> &str {
         &self.0.searched().temporary
     }
 
@@ -364,20 +366,20 @@ impl FunctionCatalog {
     }
 
     /// Returns true if `schema` is on the search path.
-    fn finds(&self, schema: &str) -> bool {
+    fn is_on_search_path(&self, schema: &str) -> bool {
         self.0.searched().schemas().any(|searched| searched == schema)
     }
 
     /// Formats a stored expression for `pg_get_expr`. In `nextval('schema.name')`, omits the schema if it is on the
     /// search path.
-    fn shown_expression(&self, expression: &str, pretty: Option<&Datum>) -> String {
+    fn deparse_expression(&self, expression: &str, pretty: Option<&Datum>) -> String {
         let (plain, short) = expression.split_once(FORMS).unwrap_or((expression, expression));
         let expression = if is_true(pretty) { short } else { plain };
         const BEGIN: &str = "nextval('";
         let named = expression.strip_prefix(BEGIN).and_then(|rest| {
             let parts = oids::split_name(rest.strip_suffix("'::regclass)")?);
             let [schema, name] = parts.as_slice() else { return None };
-            self.finds(schema).then(|| format!("{BEGIN}{}'::regclass)", quoted(name)))
+            self.is_on_search_path(schema).then(|| format!("{BEGIN}{}'::regclass)", quoted(name)))
         });
         named.unwrap_or_else(|| expression.to_owned())
     }
@@ -388,14 +390,14 @@ impl FunctionCatalog {
 
     /// Returns the TOAST table whose oid, or whose index's oid, is in `datum`.
     fn toast_of(&self, datum: &Datum) -> Option<ToastTable<'_>> {
-        ToastTable::with_oid(&self.0, number(datum)?)
+        ToastTable::with_oid(&self.0, as_oid(datum)?)
     }
 
     /// Returns the oid in the column `result_column` of the row of `pg_class` that has this oid in the column
     /// `key_column`.
     fn class_column(&self, key_column: &str, oid: &Datum, result_column: &str) -> SqlResult<Option<u32>> {
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(None) };
-        let row = number(oid).and_then(|oid| classes.find(key_column, &Value::Oid(oid))?.pop());
+        let row = as_oid(oid).and_then(|oid| classes.find(key_column, &Value::Oid(oid))?.pop());
         Ok(row.zip(classes.place(result_column)).and_then(|(row, column)| classes.rows()[row][column].as_oid()))
     }
 
@@ -406,7 +408,7 @@ impl FunctionCatalog {
             return Ok(table.replica_identity_index().map_or(Datum::Null, |(oid, _)| Datum::Oid(oid)));
         }
         let Some(classes) = crate::table(&self.0, PG_CATALOG, "pg_class")? else { return Ok(Datum::Null) };
-        let oid = number(relation).unwrap_or(0);
+        let oid = as_oid(relation).unwrap_or(0);
         let row = classes.find("oid", &Value::Oid(oid)).and_then(|mut rows| rows.pop());
         let row = row.ok_or_else(|| SqlError::internal(format!("could not open relation with OID {oid}")))?;
         let values = &classes.rows()[row];
@@ -420,24 +422,28 @@ impl FunctionCatalog {
     }
 
     /// Returns the index of any kind whose oid is in `datum`.
-    fn any_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
-        indexes::of(self.holder(datum)?).find(|index| Some(index.oid) == number(datum))
+    fn find_index(&self, datum: &Datum) -> Option<indexes::Index<'_>> {
+        indexes::of(self.owning_table(datum)?).find(|index| Some(index.oid) == as_oid(datum))
     }
 
     /// Returns the table whose oid is in `datum`. For the oid of an index or constraint, returns the table that has it.
-    fn holder(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
-        self.0.table_with(number(datum)?)
+    fn owning_table(&self, datum: &Datum) -> Option<&Arc<TableDescriptor>> {
+        self.0.table_with(as_oid(datum)?)
     }
 
-    fn key_of(&self, datum: &Datum, id_of: fn(&TableDescriptor) -> u32) -> Option<&Arc<TableDescriptor>> {
-        let id = number(datum)?;
+    fn table_by_primary_key_oid(
+        &self,
+        datum: &Datum,
+        id_of: fn(&TableDescriptor) -> u32,
+    ) -> Option<&Arc<TableDescriptor>> {
+        let id = as_oid(datum)?;
         self.0.table_with(id).filter(|table| table.primary_key.is_some() && id_of(table) == id)
     }
 
     /// Returns true if the schema of a function, type or operator class is on the search path. Built-ins always are.
-    fn finds_object(&self, datum: &Datum) -> bool {
-        let object = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
-        object.is_none_or(|object| self.finds(&object.schema))
+    fn is_object_on_search_path(&self, datum: &Datum) -> bool {
+        let object = as_oid(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        object.is_none_or(|object| self.is_on_search_path(&object.schema))
     }
 
     /// Returns true if the relation's unqualified name resolves to it.
@@ -445,20 +451,21 @@ impl FunctionCatalog {
         if self.toast_of(datum).is_some() {
             return false;
         }
-        let relation = self.holder(datum);
-        let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
-        let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == number(datum)));
+        let relation = self.owning_table(datum);
+        let view = as_oid(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
+        let index = relation.and_then(|table| oids::indexes(table).find(|(oid, _)| Some(*oid) == as_oid(datum)));
         let (schema, name) = match (relation, self.sequence_of(datum), view) {
             (Some(table), ..) => (&table.schema, index.map_or(&table.name, |(_, name)| name)),
             (_, Some(sequence), _) => (&sequence.schema, &sequence.name),
             (.., Some(view)) => (&view.schema, &view.name),
             _ => {
-                let system = pg::relations::all().iter().find(|candidate| Some(candidate.oid) == number(datum));
-                return system.is_some_and(|relation| relation.schema == PG_CATALOG || self.finds(relation.schema))
-                    || number(datum).and_then(crate::relations::system_indexes::find).is_some();
+                let system = pg::relations::all().iter().find(|candidate| Some(candidate.oid) == as_oid(datum));
+                return system
+                    .is_some_and(|relation| relation.schema == PG_CATALOG || self.is_on_search_path(relation.schema))
+                    || as_oid(datum).and_then(crate::relations::system_indexes::find).is_some();
             }
         };
-        self.finds(schema)
+        self.is_on_search_path(schema)
             && !self
                 .0
                 .searched()
@@ -469,28 +476,28 @@ impl FunctionCatalog {
 
     /// `format_type`: returns a type's name and modifier, schema-qualified if the search path requires it.
     pub fn type_name(&self, datum: &Datum, type_mod: &Datum) -> Datum {
-        if let Some((oid, table)) = number(datum).zip(self.holder(datum)) {
+        if let Some((oid, table)) = as_oid(datum).zip(self.owning_table(datum)) {
             let array = if oid == pg::oids::row_type_array(oids::of(table.id)) { "[]" } else { "" };
             return Datum::text(format!("{}{array}", self.0.shown_relation(&table.schema, &table.name)));
         }
-        let user_object = number(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
+        let user_object = as_oid(datum).and_then(|oid| Some((oid, self.0.object(pg::oids::object_of(oid)?)?)));
         let Some((oid, object)) = user_object else { return format_type(datum, type_mod) };
         let visible = self.0.searched().schemas().any(|searched| searched == object.schema);
         let schema = if visible { String::new() } else { format!("{}.", quoted(&object.schema)) };
         let array = if pg::types::is_array(oid) { "[]" } else { "" };
         let name = if pg::types::is_multirange(oid) { object.others.first() } else { None };
-        let modifier = number(type_mod).map_or_else(String::new, |number| format!("({number})"));
+        let modifier = as_oid(type_mod).map_or_else(String::new, |number| format!("({number})"));
         Datum::text(format!("{schema}{}{modifier}{array}", quoted(name.unwrap_or(&object.name))))
     }
 
     fn index_of(&self, datum: &Datum) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
         let id = id_of(datum)?;
-        self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
+        self.owning_table(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
     /// If the oid is a table or index in a partition tree, returns the table and the oid.
-    fn tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
-        let (table, oid) = (self.holder(datum)?, number(datum)?);
+    fn partition_tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
+        let (table, oid) = (self.owning_table(datum)?, as_oid(datum)?);
         let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
         let is_member = table.family.partitioned_by.is_some() || self.parent_oid(table, oid).is_some();
         (is_relation && is_member).then_some((table, oid))
@@ -498,18 +505,18 @@ impl FunctionCatalog {
 
     /// Returns the oids that link the partition `table` to its parent, as `[child, parent]` pairs: one for the table,
     /// and one for each index or constraint that it inherits.
-    fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
+    fn child_parent_oids(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
         let link = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
         link.into_iter()
             .chain(partition_members(&self.0, table).into_iter().map(|member| [member.own.oid, member.above.oid]))
     }
 
     fn parent_oid(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
-        self.pairs(partition).find(|[pair, _]| *pair == oid).map(|[_, above]| above)
+        self.child_parent_oids(partition).find(|[pair, _]| *pair == oid).map(|[_, above]| above)
     }
 
     fn child_oid(&self, partition: &TableDescriptor, oid: u32) -> Option<u32> {
-        self.pairs(partition).find(|[_, above]| *above == oid).map(|[pair, _]| pair)
+        self.child_parent_oids(partition).find(|[_, above]| *above == oid).map(|[pair, _]| pair)
     }
 
     /// Returns an analyser catalog that contains the object with this oid.
@@ -522,11 +529,11 @@ impl FunctionCatalog {
 
     /// Calls a built-in function that inspects a catalog object, such as `pg_describe_object`. `function` is the
     /// function's oid, and `subject` the inspected object's oid.
-    fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
+    fn call_object_function(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
         Ok(
-            match self.catalog_containing(number(subject).unwrap_or(0))?.inquire(
+            match self.catalog_containing(as_oid(subject).unwrap_or(0))?.inquire(
                 function,
                 &arguments,
                 &self.schemas(),
@@ -538,8 +545,8 @@ impl FunctionCatalog {
     }
 
     /// Calls `pg_get_statisticsobjdef` or one of its kin, given by its oid.
-    fn statistics(&self, function: u32, object: &Datum) -> SqlResult<Datum> {
-        let oid = number(object).unwrap_or(0);
+    fn statistics_object_def(&self, function: u32, object: &Datum) -> SqlResult<Datum> {
+        let oid = as_oid(object).unwrap_or(0);
         Ok(match self.catalog_containing(oid)?.shown_statistics(function, oid, &self.schemas())? {
             texts @ Value::Array(_) => {
                 values::datum(texts, PgType::from_oid(pg::oid::TEXT_ARRAY).unwrap_or(PgType::Unknown).plain())?
@@ -552,7 +559,7 @@ impl FunctionCatalog {
     /// Calls `pg_relation_is_updatable` or `pg_column_is_updatable` for a relation that is no table. The last argument
     /// says whether INSTEAD OF triggers count.
     fn is_updatable(&self, function: u32, arguments: &[Datum]) -> SqlResult<Datum> {
-        let oid = number(&arguments[0]).unwrap_or(0);
+        let oid = as_oid(&arguments[0]).unwrap_or(0);
         let mut names = match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
             Some(view) => Arc::unwrap_or_clone(analyzer_catalog::with_rules(view.id, &self.0)?),
             None => pg::AnalyzerCatalog::new(),
@@ -571,50 +578,50 @@ impl FunctionCatalog {
         })
     }
 
-    /// Implements `pg_get_expr` for an [`expression_of`] placeholder. Returns the argument defaults of the function
+    /// Implements `pg_get_expr` for an [`expression_placeholder`] placeholder. Returns the argument defaults of the function
     /// `oid`, or the condition of the CHECK constraint `oid`.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
         if let Some(defaults) = self.catalog_containing(oid)?.shown_argument_defaults(oid, &self.schemas())? {
             return Ok(Datum::text(defaults));
         }
-        let definition = self.constraint(&[Datum::Oid(oid), Datum::Bool(pretty)])?;
-        let condition = text(&definition).strip_prefix("CHECK (").and_then(|rest| rest.rsplit_once(')'));
+        let definition = self.get_constraintdef(&[Datum::Oid(oid), Datum::Bool(pretty)])?;
+        let condition = as_text(&definition).strip_prefix("CHECK (").and_then(|rest| rest.rsplit_once(')'));
         Ok(condition.map_or(Datum::Null, |(condition, _)| Datum::text(condition)))
     }
 
     /// Implements `pg_get_constraintdef`, for the constraints of both domains and tables.
-    fn constraint(&self, arguments: &[Datum]) -> SqlResult<Datum> {
-        match number(&arguments[0]).and_then(pg::oids::object_of) {
+    fn get_constraintdef(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        match as_oid(&arguments[0]).and_then(pg::oids::object_of) {
             Some(_) => shown(&self.0, DefinitionFunction::Constraint, arguments),
             None => Ok(self.constraint_definition(&arguments[0], arguments.get(1))),
         }
     }
 
     /// Implements `pg_get_ruledef`, also for the `_RETURN` rule of a view.
-    fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
-        let object = number(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
+    fn get_ruledef(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let object = as_oid(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
             return shown(&self.0, DefinitionFunction::Rule, arguments);
         };
         let table = view.rule_of.and_then(|id| self.0.by_id(id));
         let (schema, name) = table.map_or((&view.schema, &view.name), |table| (&table.schema, &table.name));
-        let is_short = is_true(arguments.get(1)) && self.finds(schema);
+        let is_short = is_true(arguments.get(1)) && self.is_on_search_path(schema);
         let schema = if is_short { String::new() } else { format!("{}.", quoted(schema)) };
         let query =
             shown(&self.0, DefinitionFunction::View, &[&[Datum::Oid(oids::view(view.id))], &arguments[1..]].concat())?;
         Ok(Datum::text(format!(
             "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}{} DO INSTEAD {}",
             quoted(name),
-            text(&query)
+            as_text(&query)
         )))
     }
 
     /// Returns the SQL text of each column, and the CREATE INDEX statement, of the index whose oid is in `datum`.
     /// Returns `None` unless it is an expression index, a partial index or a non-btree index.
-    fn expression_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
+    fn expression_index_def(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
         let mut on_expressions = self
-            .holder(datum)
+            .owning_table(datum)
             .into_iter()
             .flat_map(|table| table.expression_indexes.iter().map(move |index| (table, index)));
         let (table, index) = on_expressions.find(|(_, index)| index.id == id)?;
@@ -628,14 +635,14 @@ impl FunctionCatalog {
     }
 
     fn constraint_definition(&self, datum: &Datum, pretty: Option<&Datum>) -> Datum {
-        if let Some(table) = self.key_of(datum, oids::primary_constraint) {
+        if let Some(table) = self.table_by_primary_key_oid(datum, oids::primary_constraint) {
             return Datum::text(primary_key_definition(table));
         }
-        if let Some(definition) = number(datum).and_then(crate::relations::system_indexes::constraint_definition) {
+        if let Some(definition) = as_oid(datum).and_then(crate::relations::system_indexes::constraint_definition) {
             return Datum::text(definition);
         }
         let check = self
-            .holder(datum)
+            .owning_table(datum)
             .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
         if let Some((table, check)) = check {
             let schemas = self.schemas();
@@ -650,7 +657,7 @@ impl FunctionCatalog {
                 (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
             return Datum::text(format!("CHECK ({text}){no_inherit}{not_valid}"));
         }
-        if let Some((table, oid)) = self.holder(datum).zip(number(datum))
+        if let Some((table, oid)) = self.owning_table(datum).zip(as_oid(datum))
             && let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, is_true(pretty))
         {
             return definition;
@@ -658,61 +665,62 @@ impl FunctionCatalog {
         if let Some(definition) = self.foreign_key_definition(datum) {
             return definition;
         }
-        let unique = self.holder(datum).and_then(|table| {
-            let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == number(datum);
+        let unique = self.owning_table(datum).and_then(|table| {
+            let is = |index: &&IndexDescriptor| Some(oids::unique_constraint(index)) == as_oid(datum);
             table.indexes.iter().filter(|index| index.constraint).find(is).map(|index| (table, index))
         });
         unique.map_or(Datum::Null, |(table, index)| Datum::text(unique_definition(table, index)))
     }
 
     fn foreign_key_definition(&self, datum: &Datum) -> Option<Datum> {
-        if let Some(constraint) = self.0.partition_constraint_with(number(datum)?) {
+        if let Some(constraint) = self.0.partition_constraint_with(as_oid(datum)?) {
             let key = self.0.key_within(constraint.key, constraint.partition).ok()?;
             return Some(Datum::text(key.definition(
                 constraint.child,
                 constraint.partition,
-                !self.finds(&constraint.partition.schema),
+                !self.is_on_search_path(&constraint.partition.schema),
             )));
         }
         let id = id_of(datum)?;
         let found = |table: &Arc<TableDescriptor>| {
             Some((Arc::clone(table), table.foreign_keys.iter().find(|key| key.id == id)?.clone()))
         };
-        let (child, key) = self.holder(datum).and_then(found)?;
+        let (child, key) = self.owning_table(datum).and_then(found)?;
         let parent = self.0.by_id(key.parent)?;
-        Some(Datum::text(key.definition(&child, parent, !self.finds(&parent.schema))))
+        Some(Datum::text(key.definition(&child, parent, !self.is_on_search_path(&parent.schema))))
     }
 
     /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
     fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
-        let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
-            (Some(table), _) => (
-                column_names(table, &[&table.key[..], &table.key_included()[..]].concat()),
-                primary_index_definition(table),
-            ),
-            (None, Some((table, index))) => {
-                let definition = self.0.with_visible_classes(index_definition(table, index));
-                (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), definition)
-            }
-            _ if let Some(index) = number(datum).and_then(crate::relations::system_indexes::find) => {
-                (index.column_names(), index.definition())
-            }
-            (None, None)
-                if let Some(toast) =
-                    self.toast_of(datum).filter(|candidate| Some(candidate.index()) == number(datum)) =>
-            {
-                let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
-                let columns = Vec::from_iter(
-                    crate::relations::pg_attribute::TOAST_COLUMNS[..2].iter().map(|column| column.0.to_owned()),
-                );
-                let keys = columns.join(", ");
-                (columns, format!("CREATE UNIQUE INDEX {index} ON {schema}.{table} USING btree ({keys})"))
-            }
-            (None, None) => match self.expression_index(datum, pretty) {
-                Some(on_expressions) => on_expressions,
-                None => return Datum::Null,
-            },
-        };
+        let (columns, definition) =
+            match (self.table_by_primary_key_oid(datum, oids::primary_index), self.index_of(datum)) {
+                (Some(table), _) => (
+                    column_names(table, &[&table.key[..], &table.key_included()[..]].concat()),
+                    primary_index_definition(table),
+                ),
+                (None, Some((table, index))) => {
+                    let definition = self.0.with_visible_classes(index_definition(table, index));
+                    (index.positions().map(|at| quoted(&table.columns[at].name)).collect(), definition)
+                }
+                _ if let Some(index) = as_oid(datum).and_then(crate::relations::system_indexes::find) => {
+                    (index.column_names(), index.definition())
+                }
+                (None, None)
+                    if let Some(toast) =
+                        self.toast_of(datum).filter(|candidate| Some(candidate.index()) == as_oid(datum)) =>
+                {
+                    let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+                    let columns = Vec::from_iter(
+                        crate::relations::pg_attribute::TOAST_COLUMNS[..2].iter().map(|column| column.0.to_owned()),
+                    );
+                    let keys = columns.join(", ");
+                    (columns, format!("CREATE UNIQUE INDEX {index} ON {schema}.{table} USING btree ({keys})"))
+                }
+                (None, None) => match self.expression_index_def(datum, pretty) {
+                    Some(on_expressions) => on_expressions,
+                    None => return Datum::Null,
+                },
+            };
         match column.and_then(Datum::as_i64) {
             Some(at) if at > 0 => columns.get(at as usize - 1).map_or(Datum::Null, |name| Datum::text(name.as_str())),
             _ => Datum::text(definition),
@@ -744,7 +752,11 @@ fn column_names(table: &TableDescriptor, positions: &[usize]) -> Vec<String> {
 
 /// Returns the primary key's definition in CREATE TABLE syntax.
 pub fn primary_key_definition(table: &TableDescriptor) -> String {
-    format!("PRIMARY KEY ({}){}", column_names(table, &table.key).join(", "), included(table, &table.key_included()))
+    format!(
+        "PRIMARY KEY ({}){}",
+        column_names(table, &table.key).join(", "),
+        include_clause(table, &table.key_included())
+    )
 }
 
 /// Returns the definition of the UNIQUE or deferrable PRIMARY KEY constraint that `index` enforces.
@@ -758,13 +770,13 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
     format!(
         "{kind} ({}){}{}",
         columns.collect::<Vec<_>>().join(", "),
-        included(table, &index.included),
+        include_clause(table, &index.included),
         index.deferral.words()
     )
 }
 
 /// Returns the INCLUDE clause for the columns at these positions, or an empty string.
-fn included(table: &TableDescriptor, positions: &[usize]) -> String {
+fn include_clause(table: &TableDescriptor, positions: &[usize]) -> String {
     let names = column_names(table, positions);
     if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
 }
@@ -772,8 +784,8 @@ fn included(table: &TableDescriptor, positions: &[usize]) -> String {
 /// Returns the CREATE INDEX statement for the index of the table's primary key.
 pub fn primary_index_definition(table: &TableDescriptor) -> String {
     let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
-    let (name, end) = (table.primary_key.as_deref().unwrap_or_default(), included(table, &table.key_included()));
-    definition(table, true, name, &column_names(table, &table.key), &format!("{end}{parameters}"))
+    let (name, end) = (table.primary_key.as_deref().unwrap_or_default(), include_clause(table, &table.key_included()));
+    format_create_index(table, true, name, &column_names(table, &table.key), &format!("{end}{parameters}"))
 }
 
 /// The storage parameters of the primary key or of a plain index, each as `name=value`.
@@ -809,12 +821,12 @@ pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> Str
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
     let parameters = with_clause(&index_parameters(table, oids::of(index.id)));
-    let included = included(table, &index.included);
+    let included = include_clause(table, &index.included);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
-    definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
+    format_create_index(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))
 }
 
-fn definition(table: &TableDescriptor, unique: bool, name: &str, columns: &[String], end: &str) -> String {
+fn format_create_index(table: &TableDescriptor, unique: bool, name: &str, columns: &[String], end: &str) -> String {
     format!(
         "CREATE {}INDEX {} ON {}{}.{} USING btree ({}){end}",
         if unique { "UNIQUE " } else { "" },

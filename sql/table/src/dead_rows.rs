@@ -46,7 +46,7 @@ pub struct RowCorrections {
     /// The rows that a scan must return in addition to those that it reads from the store. A key may occur twice: first
     /// with the snapshot's version of the row, then with this transaction's own.
     pub extra: Vec<ExtraRow>,
-    hidden: BTreeSet<Bytes>,
+    hidden_keys: BTreeSet<Bytes>,
     substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
@@ -65,12 +65,12 @@ impl RowCorrections {
             if rows.contains(&key) {
                 this.add(&key, Some(deleted).filter(|_| !this.hides(&key)), true);
                 this.add(&key, own, false);
-                this.hidden.insert(key);
+                this.hidden_keys.insert(key);
             } else if let Some(index) = target.index_of(&key)
                 && let Some(key) = Some(index.row_key(&key, &deleted)?).filter(|key| !this.hides(key))
             {
                 this.add(&key, txn.get(&key).await?, true);
-                this.hidden.insert(key);
+                this.hidden_keys.insert(key);
             }
         }
         Ok(this)
@@ -82,7 +82,7 @@ impl RowCorrections {
 
     /// Whether the row that a read returns under this key must be skipped.
     pub fn hides(&self, key: &[u8]) -> bool {
-        self.hidden.contains(key) || self.substitute.as_ref().is_some_and(|other| other.newer_keys().contains(key))
+        self.hidden_keys.contains(key) || self.substitute.as_ref().is_some_and(|other| other.newer_keys().contains(key))
     }
 
     /// Returns true if the transaction's reads need no rows added or hidden.

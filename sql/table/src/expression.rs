@@ -76,9 +76,9 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
 /// A compiled SQL expression. It reads the columns of one table row, or no columns at all, as a default does.
 pub struct Expression {
     scalar: Scalar,
-    names: Arc<AnalyzerCatalog>,
+    analyzer_catalog: Arc<AnalyzerCatalog>,
     /// The columns that the expression reads, by ascending position.
-    reads: Vec<(usize, ColumnType)>,
+    input_columns: Vec<(usize, ColumnType)>,
     result_type: ColumnType,
     /// The order of the values, unless it is that of their bytes.
     collator: Option<Collator>,
@@ -100,14 +100,14 @@ impl fmt::Debug for Expression {
 
 /// Analyses a statement that was built around a stored expression, such as a default or a check. The names in that
 /// expression were already resolved when it was defined.
-fn analysed(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
+fn analyze_statement(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
     let session = pg::SessionSnapshot::without_path().with_markers(sql);
     Ok(Statement::with_needed_types(&parsed, Arc::new(names), &[], false, &session)?)
 }
 
-fn select(text: &str, table: &TableDescriptor) -> String {
+fn build_select(text: &str, table: &TableDescriptor) -> String {
     format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name))
 }
 
@@ -137,10 +137,10 @@ impl Expression {
             names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
         }
         callable.add_relations(&mut names)?;
-        let statement = analysed(sql, names)?;
+        let statement = analyze_statement(sql, names)?;
         let output_type = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
         statement.recall_functions();
-        let (mut expr, mut reads) = (only_value(&statement)?, BTreeMap::new());
+        let (mut expr, mut reads) = (single_target_expr(&statement)?, BTreeMap::new());
         let volatility = match statement.is_volatile() {
             true => Volatility::Volatile,
             false if is_immutable(&expr) => Volatility::Immutable,
@@ -157,8 +157,8 @@ impl Expression {
         bound?;
         let mut expression = Expression {
             scalar: Scalar::new(expr),
-            names: Arc::clone(statement.names()),
-            reads: reads.into_iter().collect(),
+            analyzer_catalog: Arc::clone(statement.names()),
+            input_columns: reads.into_iter().collect(),
             result_type: output_type,
             collator: statement.collation(0).and_then(|collation| collation.collator),
             has_collation_conflict: statement.has_collation_conflict(0),
@@ -171,7 +171,7 @@ impl Expression {
                 && !checks_domain,
         };
         if expression.is_self_contained {
-            expression.scalar = Scalar::new(expression.folded(pg::fold::expression));
+            expression.scalar = Scalar::new(expression.fold_constants(pg::fold::expression));
         }
         Ok(expression)
     }
@@ -203,16 +203,16 @@ impl Expression {
 
     /// Compiles an expression of any type over a table's rows.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        Self::new(&select(text, table), &table.family.callable, Some(table), None)
+        Self::new(&build_select(text, table), &table.family.callable, Some(table), None)
     }
 
     /// Returns the type of an expression over a table's rows, and whether it calls a function that is not IMMUTABLE.
     /// The expression may call user-defined functions.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
-        let sql = select(text, table);
-        let statement = analysed(&sql, Arc::unwrap_or_clone(analyzer_catalog::of(&sql, catalog)?))?;
+        let sql = build_select(text, table);
+        let statement = analyze_statement(&sql, Arc::unwrap_or_clone(analyzer_catalog::of(&sql, catalog)?))?;
         statement.recall_functions();
-        let of_defaults = tree::default_argument_volatility(&only_value(&statement)?);
+        let of_defaults = tree::default_argument_volatility(&single_target_expr(&statement)?);
         Ok((result_type(&statement)?, statement.is_mutable() || of_defaults != Volatility::Immutable))
     }
 
@@ -235,7 +235,7 @@ impl Expression {
     /// no such cast.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
         let (target, callable) = (quoted(ASSIGNED), &table.family.callable);
-        let sql = format!("INSERT INTO public.{target} {}", select(text, table));
+        let sql = format!("INSERT INTO public.{target} {}", build_select(text, table));
         Self::new(&sql, callable, Some(table), Some(column)).or_else(|error| {
             if error.sqlstate != SqlState::CANNOT_COERCE {
                 return Err(error);
@@ -250,16 +250,19 @@ impl Expression {
 
     /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns
     /// the original expression, so that the error is raised at evaluation instead.
-    pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
+    pub(crate) fn fold_constants(
+        &self,
+        fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>,
+    ) -> Expr {
         let (expr, session_snapshot) =
             (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
-        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.names, &NoHost))
+        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.analyzer_catalog, &NoHost))
             .unwrap_or_else(|_| expr.clone())
     }
 
     /// Returns the types, functions and relations that the expression refers to.
     pub fn names(&self) -> &Arc<AnalyzerCatalog> {
-        &self.names
+        &self.analyzer_catalog
     }
 
     /// Whether the expression calls a user-defined function.
@@ -279,14 +282,14 @@ impl Expression {
 
     /// Returns the positions of the columns that the expression reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
-        self.reads.iter().map(|(at, _)| *at)
+        self.input_columns.iter().map(|(at, _)| *at)
     }
 
     /// Returns the column's position if the expression is a plain column reference.
     pub fn as_column(&self) -> Option<usize> {
         eval::as_column(self.scalar.expr())
             .map(|column| column.index())
-            .filter(|at| self.reads == [(*at, self.result_type)])
+            .filter(|at| self.input_columns == [(*at, self.result_type)])
     }
 
     /// Evaluates the expression for a row, whose values are in the descriptor's column order.
@@ -294,8 +297,8 @@ impl Expression {
         if let Some(at) = self.as_column() {
             return Ok(row[at].clone());
         }
-        let mut registers = Vec::with_capacity(self.reads.last().map_or(0, |(at, _)| at + 1));
-        for (at, column_type) in &self.reads {
+        let mut registers = Vec::with_capacity(self.input_columns.last().map_or(0, |(at, _)| at + 1));
+        for (at, column_type) in &self.input_columns {
             registers.resize_with(*at, || Value::Null);
             registers.push(values::value(&row[*at], *column_type)?);
         }
@@ -307,14 +310,14 @@ impl Expression {
     }
 
     fn compute(&self, registers: &[Value], session_snapshot: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
-        let runtime = Runtime::new(session_snapshot, &self.names, host);
+        let runtime = Runtime::new(session_snapshot, &self.analyzer_catalog, host);
         Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
     }
 }
 
 /// Returns the expression that a single-column SELECT or INSERT computes. For INSERT … SELECT, that is the selected
 /// expression inside the INSERT's assignment cast.
-fn only_value(statement: &Statement) -> SqlResult<Expr> {
+fn single_target_expr(statement: &Statement) -> SqlResult<Expr> {
     let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
     let query = statement.query();
     let mut expr = first(query).ok_or_else(|| SqlError::internal("an expression without a value"))?;

@@ -67,7 +67,7 @@ impl OldSnapshot {
             Some(_) if txn.is_historical() => return Err(unreadable()),
             Some(old) if old.origin() == table.origin() => Some(compare(txn, &old, table).await?),
             Some(_) if table.family.materialized.is_some() => Some(at(client.timestamp().await?)),
-            _ => Some(empty_at(client, table.storage_id, ts).await?).filter(|empty| *empty != ts).map(at),
+            _ => Some(find_empty_ts(client, table.storage_id, ts).await?).filter(|empty| *empty != ts).map(at),
         })
     }
 
@@ -92,7 +92,7 @@ pub fn unreadable() -> SqlError {
 }
 
 /// Finds a timestamp at or before `ts` at which no key exists under `storage_id`. Goes back in time in doubling steps.
-async fn empty_at(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
+async fn find_empty_ts(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
     let mut step_ms = 16;
     loop {
         match has_keys(&client.begin_at(ts), store::rows_of(storage_id)).await {
@@ -124,7 +124,7 @@ struct ComparedTable<'a> {
     txn: &'a Txn,
     /// The descriptor with which to decode the stored rows. For the table before the rewrite, this is its old
     /// descriptor, updated to the current columns.
-    stored: &'a TableDescriptor,
+    stored_descriptor: &'a TableDescriptor,
     table: &'a TableDescriptor,
 }
 
@@ -132,7 +132,7 @@ impl ComparedTable<'_> {
     /// Scans this version of the table, and calls `visit` for each row. The arguments are the row's stored key, the row
     /// re-encoded for the current descriptor, and the hash of the re-encoded row.
     async fn scan(&self, mut visit: impl FnMut(&[u8], ComparableRow, u64) -> SqlResult<()>) -> SqlResult<()> {
-        let ComparedTable { txn, stored, table } = *self;
+        let ComparedTable { txn, stored_descriptor: stored, table } = *self;
         let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
         let sources =
             Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
@@ -182,8 +182,10 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
 /// `table` are the descriptors from before and after the rewrite.
 async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<OldSnapshot> {
     let (now, stored) = (txn.client().begin().await?, with_columns_of(old, table)?);
-    let (before, after) =
-        (ComparedTable { txn, stored: &stored, table }, ComparedTable { txn: &now, stored: table, table });
+    let (before, after) = (
+        ComparedTable { txn, stored_descriptor: &stored, table },
+        ComparedTable { txn: &now, stored_descriptor: table, table },
+    );
     txn.track_substituted(&table.rows())?;
     let mut sums = vec![0_u64; BUCKETS];
     for (side, sign) in [(&before, 1), (&after, u64::MAX)] {

@@ -47,9 +47,9 @@ impl std::fmt::Debug for OpenFills {
 /// the transaction's write buffer, so it is read at a later snapshot.
 #[derive(Clone)]
 pub struct Reader {
-    main: kv::Txn,
-    unpublished: Option<(Arc<[u32]>, kv::Txn)>,
-    enclosing: OpenFills,
+    main_txn: kv::Txn,
+    unpublished_fill: Option<(Arc<[u32]>, kv::Txn)>,
+    enclosing_fills: OpenFills,
     /// The tables that were rewritten after the transaction's snapshot. Each entry has the table's storage id, the rows
     /// to add and hide when reading it, and the transaction handle to read it through.
     old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
@@ -59,7 +59,13 @@ pub struct Reader {
 impl Reader {
     /// Creates a reader that reads all tables through the transaction `main`.
     pub fn new(main: kv::Txn, counters: Arc<SessionCounters>) -> Self {
-        Reader { main, unpublished: None, enclosing: OpenFills::default(), old_snapshots: Vec::new(), counters }
+        Reader {
+            main_txn: main,
+            unpublished_fill: None,
+            enclosing_fills: OpenFills::default(),
+            old_snapshots: Vec::new(),
+            counters,
+        }
     }
     /// Adds `count` to the session's statistics counter for the object `oid`.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
@@ -75,19 +81,19 @@ impl Reader {
     }
     /// Makes the reader use `txn` for the tables with these storage ids, which other transactions cannot see yet.
     pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
-        self.unpublished = Some((storage_ids, txn));
+        self.unpublished_fill = Some((storage_ids, txn));
         self
     }
     /// Prepares this reader for a nested statement, such as one in a trigger. `enclosing` lists the new tables that the
     /// outer statements are still writing. Those tables are read through the outer statements' KV transactions.
     pub fn within(self, enclosing: &OpenFills) -> Self {
-        Reader { enclosing: enclosing.clone(), ..self }
+        Reader { enclosing_fills: enclosing.clone(), ..self }
     }
     /// The transaction through which a table's rows are read.
     pub fn txn(&self, storage_id: u32) -> &kv::Txn {
-        match &self.unpublished {
-            Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing.txn(storage_id).unwrap_or(txn),
-            _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main, |(.., txn)| txn),
+        match &self.unpublished_fill {
+            Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing_fills.txn(storage_id).unwrap_or(txn),
+            _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main_txn, |(.., txn)| txn),
         }
     }
     /// Registers how to read a table that was rewritten or truncated after the transaction's snapshot.
@@ -96,7 +102,7 @@ impl Reader {
             self.old_snapshots.push((
                 storage_id,
                 Arc::clone(snapshot),
-                self.main.with_substitute(&snapshot.substitute),
+                self.main_txn.with_substitute(&snapshot.substitute),
             ));
         }
     }
@@ -108,21 +114,21 @@ impl Reader {
     /// Returns true if a plain scan of some table might not match the transaction's snapshot, so that rows must be
     /// added or hidden (see `dead_rows`).
     pub fn needs_corrections(&self) -> bool {
-        self.main.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
+        self.main_txn.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
     /// Whether the table's key range (storage) is unpublished: created by this transaction, and unknown to all others.
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
-        self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
+        self.unpublished_fill.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
     }
     /// Returns a copy of this reader that reads at a fresh snapshot, and so sees other transactions' latest commits.
     pub fn at_fresh_snapshot(&self) -> Self {
-        let mut fresh = Reader { main: self.main.at_fresh_snapshot(), ..self.clone() };
+        let mut fresh = Reader { main_txn: self.main_txn.at_fresh_snapshot(), ..self.clone() };
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
         fresh
     }
     /// Marks this reader's reads as part of a long series at its snapshot; see [`kv::Txn::repeating`].
     pub fn repeating(self) -> Self {
-        Reader { main: self.main.repeating(), ..self }
+        Reader { main_txn: self.main_txn.repeating(), ..self }
     }
     /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read the rows that
     /// it writes itself.
@@ -135,9 +141,9 @@ impl Reader {
     }
     fn map(&self, change: impl Fn(&kv::Txn) -> kv::Txn) -> Self {
         Reader {
-            main: change(&self.main),
-            unpublished: self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), change(txn))),
-            enclosing: OpenFills(self.enclosing.0.iter().map(|(id, txn)| (*id, change(txn))).collect()),
+            main_txn: change(&self.main_txn),
+            unpublished_fill: self.unpublished_fill.as_ref().map(|(ids, txn)| (Arc::clone(ids), change(txn))),
+            enclosing_fills: OpenFills(self.enclosing_fills.0.iter().map(|(id, txn)| (*id, change(txn))).collect()),
             old_snapshots: self
                 .old_snapshots
                 .iter()
@@ -149,6 +155,6 @@ impl Reader {
     /// Returns the session's main KV transaction, through which ordinary tables are read. A table that the session has
     /// created or rebuilt, but not yet committed, uses a separate one.
     pub fn main(&self) -> &kv::Txn {
-        &self.main
+        &self.main_txn
     }
 }

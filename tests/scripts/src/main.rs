@@ -54,13 +54,13 @@ fn main() {
     };
     let mut trials = Vec::new();
     for (suite, folder, extension) in SUITES {
-        for file in files(folder, extension) {
+        for file in script_files(folder, extension) {
             let script = format!("{folder}::{}", file.file_stem().unwrap_or_default().display());
             let is_listed = listed.contains(&script);
             listed.retain(|name| *name != script);
             let name = format!("{}::{script}", engine.name());
             trials.push(Trial::test(name.clone(), move || match arguments.exact {
-                true => judge(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
+                true => check_differences(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
                 false => run_in_own_process(&name),
             }));
         }
@@ -69,7 +69,7 @@ fn main() {
     libtest_mimic::run(&arguments, trials).exit();
 }
 
-fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
+fn script_files(folder: &str, extension: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(source::root().join("tests").join(folder)).expect("the suite's folder is readable");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
     files.retain(|path| path.extension().is_some_and(|found| found == extension));
@@ -91,7 +91,7 @@ fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
     }
 }
 
-fn judge(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
+fn check_differences(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
     let text = differences[..differences.len().min(DIFFERENCES_SHOWN_MAX)].join("\n\n");
     match (differences.len(), is_known_failure) {
         (0, false) => Ok(()),

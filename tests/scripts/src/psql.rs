@@ -8,7 +8,7 @@ use crate::engine::Instance;
 
 /// Runs `script`, and returns the hunks in which psql's output differs: `-` is expected, `+` was printed.
 pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
-    let (printed, golden) = (output(script, &instance.connection(0)), script.with_extension("out"));
+    let (printed, golden) = (run_psql(script, &instance.connection(0)), script.with_extension("out"));
     if instance.engine().updates_files() {
         fs::write(&golden, &printed).expect("the file can be written");
     }
@@ -18,7 +18,7 @@ pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
 }
 
 /// Runs psql on `script` and returns its output, including the echoed statements and errors.
-fn output(script: &Path, connection: &str) -> String {
+fn run_psql(script: &Path, connection: &str) -> String {
     let file = tempfile::NamedTempFile::new().expect("temporary file");
     let errors = fs::OpenOptions::new().append(true).open(file.path()).expect("the file is there");
     let done = Command::new("psql")

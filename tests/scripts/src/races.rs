@@ -63,7 +63,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     let runs_all = engine.updates_files() || std::env::var_os("FLAREDB_ALL_RACES").is_some();
     let sessions = Sessions::connect(instance).await;
     let (mut written, mut differences, mut count) = (String::new(), Vec::new(), 0);
-    let paragraphs = paragraphs(&text);
+    let paragraphs = parse_paragraphs(&text);
     for (_, sql) in &paragraphs[0]["setup"] {
         sessions.monitor.batch_execute(sql).await.expect(sql);
     }
@@ -79,9 +79,10 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
                         continue;
                     }
                     let levels = [LEVELS[first], LEVELS[second]];
-                    let outcome = tokio::time::timeout(PATIENCE, sessions.play(&race, levels, &paragraph)).await;
+                    let outcome = tokio::time::timeout(PATIENCE, sessions.run_race(&race, levels, &paragraph)).await;
                     let outcome = outcome.unwrap_or_else(|_| panic!("{} hangs at {levels:?}", race.label));
-                    let expected_outcome = expected.get(&*race.label).and_then(|line| outcome_in(line, first, second));
+                    let expected_outcome =
+                        expected.get(&*race.label).and_then(|line| parse_outcome(line, first, second));
                     if !engine.updates_files() && expected_outcome != Some(&*outcome) {
                         differences.push(format!(
                             "{} at {levels:?}: expected {expected_outcome:?}, found {outcome}",
@@ -90,7 +91,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
                     }
                     outcomes.push(outcome);
                 }
-                written += &format!("{}: {}\n", race.label, line_of(&outcomes));
+                written += &format!("{}: {}\n", race.label, format_outcomes(&outcomes));
             }
         }
     }
@@ -101,7 +102,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
 }
 
 /// Returns the paragraphs that have lines of their own, each with the lines that it keeps from earlier ones.
-fn paragraphs(text: &str) -> Vec<Paragraph<'_>> {
+fn parse_paragraphs(text: &str) -> Vec<Paragraph<'_>> {
     let mut all: Vec<Paragraph<'_>> = Vec::new();
     for part in text.split("\n\n") {
         let mut paragraph = Paragraph::new();
@@ -129,7 +130,7 @@ fn races<'a>(schema: &str, paragraph: &Paragraph<'a>) -> Vec<Race<'a>> {
 }
 
 /// Formats the nine outcomes of a race, which are ordered by the second writer's level and then by the first's.
-fn line_of(outcomes: &[String]) -> String {
+fn format_outcomes(outcomes: &[String]) -> String {
     let group = |members: &[String]| {
         if members.iter().all(|each| *each == members[0]) { members[0].clone() } else { members.join("|") }
     };
@@ -137,7 +138,7 @@ fn line_of(outcomes: &[String]) -> String {
 }
 
 /// Returns the outcome in `line` for the positions of the first and the second writer's levels in `LEVELS`.
-fn outcome_in(line: &str, first: usize, second: usize) -> Option<&str> {
+fn parse_outcome(line: &str, first: usize, second: usize) -> Option<&str> {
     line.split("  ").nth(second)?.split('|').cycle().nth(first)
 }
 
@@ -151,7 +152,7 @@ impl Sessions {
     }
 
     /// Runs one race, with the first and the second writer at these `levels`, and returns its outcome.
-    async fn play(&self, race: &Race<'_>, levels: [&str; 2], paragraph: &Paragraph<'_>) -> String {
+    async fn run_race(&self, race: &Race<'_>, levels: [&str; 2], paragraph: &Paragraph<'_>) -> String {
         let ([first, second], reset) = (&self.writers, paragraph["reset"][0].1);
         self.monitor.batch_execute(reset).await.expect(reset);
         let begin = format!("BEGIN ISOLATION LEVEL {}; SELECT id FROM unrelated WHERE id = 1", levels[1]);
@@ -159,14 +160,14 @@ impl Sessions {
         let write = format!("BEGIN ISOLATION LEVEL {}; {}", levels[0], race.statements[0]);
         first.batch_execute(&write).await.expect(&race.label);
         let write = format!("{}; COMMIT", race.statements[1]);
-        let mut writing = pin!(finish(second, &write));
+        let mut writing = pin!(run_to_commit(second, &write));
         let mut early = None;
         if race.overlaps
-            && let Either::Left((result, _)) = select(writing.as_mut(), pin!(self.second_waits())).await
+            && let Either::Left((result, _)) = select(writing.as_mut(), pin!(self.wait_until_second_blocks())).await
         {
             early = Some(result);
         }
-        let first_result = finish(first, "COMMIT").await;
+        let first_result = run_to_commit(first, "COMMIT").await;
         let second_result = match early {
             Some(result) => result,
             None => writing.await,
@@ -178,7 +179,7 @@ impl Sessions {
         format!("{first_result},{second_result},{}", state.unwrap_or_default())
     }
 
-    async fn second_waits(&self) {
+    async fn wait_until_second_blocks(&self) {
         let mut pace = wait::Pacer::start();
         while !waiting_pids(&self.monitor, self.dialect).await.expect("the locks").contains(&self.second_pid) {
             pace.next().await;
@@ -187,7 +188,7 @@ impl Sessions {
 }
 
 /// Runs statements that end with COMMIT. Returns `ok`, or the SQLSTATE after a rollback.
-async fn finish(client: &Client, sql: &str) -> String {
+async fn run_to_commit(client: &Client, sql: &str) -> String {
     let Err(error) = client.batch_execute(sql).await else { return "ok".to_owned() };
     client.batch_execute("ROLLBACK").await.expect("it can be rolled back");
     error.code().map_or_else(|| error.to_string(), |code| code.code().to_owned())

@@ -47,18 +47,18 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(file).expect("the file is readable");
     let mut stage = ScheduleRunner { monitor: instance.connect(0).await, instance, sessions: BTreeMap::new() };
     let (mut written, mut differences) = (String::new(), Vec::new());
-    for block in blocks(&text) {
+    for block in parse_blocks(&text) {
         let Some(step) = &block.step else {
             written.push_str(&block.text);
             continue;
         };
-        let answer = stage.perform(step).await;
+        let answer = stage.run_step(step).await;
         let line = written.lines().count() + 1;
-        match block.differs() {
+        match block.has_per_engine_answers() {
             true => written.push_str(&block.text),
             false => writeln!(written, "{step}\n{answer}").expect("a String takes everything"),
         }
-        let expected = block.expected(engine);
+        let expected = block.expected_answer(engine);
         if !update && answer.trim_end() != expected.trim_end() {
             differences.push(format!("line {line}: {step}\nexpected:\n{expected}\nanswered:\n{answer}"));
         }
@@ -66,7 +66,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     if update {
         std::fs::write(file, written).expect("the file can be written");
     }
-    if !stage.unfinished().is_empty() {
+    if !stage.running_pids().is_empty() {
         differences.push("a session still waits at the end of the file".to_owned());
     }
     differences
@@ -85,11 +85,11 @@ impl Block {
     fn answers(&self) -> impl Iterator<Item = &str> {
         self.text.lines().skip(1)
     }
-    fn differs(&self) -> bool {
+    fn has_per_engine_answers(&self) -> bool {
         self.answers().any(|line| ENGINES.iter().any(|engine| line.trim_start().starts_with(engine)))
     }
     /// Returns the answer that the file expects from `engine`.
-    fn expected(&self, engine: &str) -> String {
+    fn expected_answer(&self, engine: &str) -> String {
         let mut expected = String::new();
         for line in self.answers() {
             let engine_line = ENGINES.iter().find_map(|name| {
@@ -107,7 +107,7 @@ impl Block {
     }
 }
 
-fn blocks(text: &str) -> Vec<Block> {
+fn parse_blocks(text: &str) -> Vec<Block> {
     let mut blocks: Vec<Block> = Vec::new();
     for line in text.lines() {
         let is_step = line.starts_with("circle ") || line.split_once("> ").is_some_and(|(name, _)| is_name(name));
@@ -135,50 +135,50 @@ struct ScheduleRunner<'a> {
 struct Session {
     client: Arc<Client>,
     pid: i32,
-    running: Option<JoinHandle<String>>,
+    running_statement: Option<JoinHandle<String>>,
 }
 
 impl ScheduleRunner<'_> {
     /// Runs a step and returns its answer, with each line indented by two spaces.
-    async fn perform(&mut self, step: &str) -> String {
+    async fn run_step(&mut self, step: &str) -> String {
         if let Some((names, last)) = step.strip_prefix("circle ").and_then(|circle| circle.split_once(": ")) {
-            self.begin(last).await;
-            return self.circle(names).await;
+            self.start_step(last).await;
+            return self.await_deadlock(names).await;
         }
-        let name = self.begin(step).await;
-        self.settle().await;
-        self.collect(name).await
+        let name = self.start_step(step).await;
+        self.wait_until_done_or_blocked().await;
+        self.collect_answers(name).await
     }
 
     /// Starts a step's statement in its session, and returns the session's name.
-    async fn begin<'s>(&mut self, step: &'s str) -> &'s str {
+    async fn start_step<'s>(&mut self, step: &'s str) -> &'s str {
         let (name, sql) = step.split_once("> ").expect("a step is NAME> SQL");
         if !self.sessions.contains_key(name) {
             let client = Arc::new(self.instance.connect(self.sessions.len()).await);
             let pid = client.query_one("SELECT pg_backend_pid()", &[]).await.expect("a process id").get(0);
-            self.sessions.insert(name.to_owned(), Session { client, pid, running: None });
+            self.sessions.insert(name.to_owned(), Session { client, pid, running_statement: None });
         }
         let session = self.sessions.get_mut(name).expect("it was made");
-        assert!(session.running.is_none(), "session {name} still waits and can't do: {step}");
+        assert!(session.running_statement.is_none(), "session {name} still waits and can't do: {step}");
         let (client, sql) = (Arc::clone(&session.client), sql.to_owned());
-        let task = async move { answer(&client, &sql).await };
-        session.running = Some(tokio::runtime::Handle::current().spawn(task));
+        let task = async move { run_statement(&client, &sql).await };
+        session.running_statement = Some(tokio::runtime::Handle::current().spawn(task));
         name
     }
 
     /// Returns the process ids of the sessions whose statements are still running.
-    fn unfinished(&self) -> BTreeSet<i32> {
-        let open = |session: &&Session| session.running.as_ref().is_some_and(|task| !task.is_finished());
+    fn running_pids(&self) -> BTreeSet<i32> {
+        let open = |session: &&Session| session.running_statement.as_ref().is_some_and(|task| !task.is_finished());
         self.sessions.values().filter(open).map(|session| session.pid).collect()
     }
 
     /// Waits until every session has finished its statement or is waiting for a lock.
-    async fn settle(&mut self) {
+    async fn wait_until_done_or_blocked(&mut self) {
         let (mut sure, mut pace) = (0, wait::Pacer::start());
         let settled = async {
             while sure < SURE {
-                let waiting = self.waiting().await;
-                let unfinished = self.unfinished();
+                let waiting = self.blocked_pids().await;
+                let unfinished = self.running_pids();
                 if unfinished.is_empty() {
                     return;
                 }
@@ -187,11 +187,11 @@ impl ScheduleRunner<'_> {
             }
         };
         let waited = tokio::time::timeout(PATIENCE, settled).await;
-        assert!(waited.is_ok(), "everybody is done or waits, but {:?}", self.unfinished());
+        assert!(waited.is_ok(), "everybody is done or waits, but {:?}", self.running_pids());
     }
 
     /// Returns the process ids of the sessions that are waiting for a lock.
-    async fn waiting(&self) -> BTreeSet<i32> {
+    async fn blocked_pids(&self) -> BTreeSet<i32> {
         let dialect = match self.instance.engine() {
             Engine::FlareDb => Dialect::FlareDb,
             Engine::PostgreSql => Dialect::Postgres,
@@ -201,20 +201,20 @@ impl ScheduleRunner<'_> {
 
     /// Returns the answers of all finished statements, starting with session `first`. If that session is still blocked,
     /// its answer is shown as "waits".
-    async fn collect(&mut self, first: &str) -> String {
+    async fn collect_answers(&mut self, first: &str) -> String {
         let mut out = String::new();
         let mut names: Vec<String> = self.sessions.keys().cloned().collect();
         names.sort_by_key(|name| name != first);
         for name in names {
             let session = self.sessions.get_mut(&name).expect("it is known");
             let label = if name == first { String::new() } else { format!("{name}: ") };
-            match session.running.take_if(|task| task.is_finished()) {
+            match session.running_statement.take_if(|task| task.is_finished()) {
                 Some(task) => {
                     for line in task.await.expect("it does not panic").lines() {
                         writeln!(out, "  {label}{line}").expect("a String takes everything");
                     }
                 }
-                None if name == first && session.running.is_some() => out.push_str("  waits\n"),
+                None if name == first && session.running_statement.is_some() => out.push_str("  waits\n"),
                 None => {}
             }
         }
@@ -224,19 +224,19 @@ impl ScheduleRunner<'_> {
 
     /// Waits for a deadlock among the sessions `names` to be broken, and rolls each back when it finishes. Reports only
     /// how many got 40P01 and how many continued, because the choice of victim differs between engines.
-    async fn circle(&mut self, names: &str) -> String {
+    async fn await_deadlock(&mut self, names: &str) -> String {
         let (mut reported, mut others) = (0, 0);
         let mut left: Vec<&str> = names.split(' ').collect();
         while !left.is_empty() {
             let pids: BTreeSet<i32> = left.iter().map(|name| self.sessions[*name].pid).collect();
             wait::until("the circle is broken", PATIENCE, || async {
-                anyhow::ensure!(!pids.is_subset(&self.unfinished()), "all of {left:?} wait");
+                anyhow::ensure!(!pids.is_subset(&self.running_pids()), "all of {left:?} wait");
                 Ok(())
             })
             .await;
             for name in std::mem::take(&mut left) {
                 let session = self.sessions.get_mut(name).expect("it is known");
-                let Some(task) = session.running.take_if(|task| task.is_finished()) else {
+                let Some(task) = session.running_statement.take_if(|task| task.is_finished()) else {
                     left.push(name);
                     continue;
                 };
@@ -251,7 +251,7 @@ impl ScheduleRunner<'_> {
     }
 }
 
-async fn answer(client: &Client, sql: &str) -> String {
+async fn run_statement(client: &Client, sql: &str) -> String {
     let messages = match client.simple_query(sql).await {
         Ok(messages) => messages,
         Err(error) => {

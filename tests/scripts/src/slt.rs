@@ -36,12 +36,12 @@ struct Server {
 }
 
 impl Server {
-    async fn answer(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
+    async fn run_statement(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
         let (mut rows, mut columns, mut count) = (Vec::new(), None, 0);
         for message in self.client.simple_query(sql).await.map_err(ServerError)? {
             match message {
                 SimpleQueryMessage::RowDescription(description) => columns = Some(description.len()),
-                SimpleQueryMessage::Row(row) => rows.push((0..row.len()).map(|at| shown(row.get(at))).collect()),
+                SimpleQueryMessage::Row(row) => rows.push((0..row.len()).map(|at| format_value(row.get(at))).collect()),
                 SimpleQueryMessage::CommandComplete(rows) => count = rows,
                 _ => {}
             }
@@ -68,7 +68,7 @@ impl std::fmt::Display for ServerError {
 
 impl std::error::Error for ServerError {}
 
-fn shown(value: Option<&str>) -> String {
+fn format_value(value: Option<&str>) -> String {
     match value {
         None => "NULL".to_owned(),
         Some("") => "(empty)".to_owned(),
@@ -82,10 +82,10 @@ impl AsyncDB for Server {
     type ColumnType = DefaultColumnType;
 
     async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
-        let first = self.answer(sql).await?;
+        let first = self.run_statement(sql).await?;
         // Run a SELECT twice, so that the cached plan is tested too.
         if matches!(first, DBOutput::Rows { .. }) && sql.trim_start().to_ascii_uppercase().starts_with("SELECT") {
-            return self.answer(sql).await;
+            return self.run_statement(sql).await;
         }
         Ok(first)
     }

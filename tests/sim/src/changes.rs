@@ -111,20 +111,20 @@ impl RegionChanger {
         while self.world.now() < until {
             let pause = rng.random_range(Duration::ZERO..PAUSE_MAX);
             self.world.sleep(Owner::Harness, pause).await;
-            let led_regions = self.led();
+            let led_regions = self.led_regions();
             if led_regions.is_empty() {
                 continue;
             }
             match rng.random_range(0..10) {
-                0..4 => self.reshape(&led_regions, &border, &mut next_id, &mut rng).await,
+                0..4 => self.split_or_merge(&led_regions, &border, &mut next_id, &mut rng).await,
                 4..7 => self.change_peers(&led_regions, &mut next_id, &mut rng).await,
-                _ => self.transfer(&led_regions, &mut rng).await,
+                _ => self.transfer_leader(&led_regions, &mut rng).await,
             }
         }
     }
 
     /// Returns all regions except PD's, each with a store that believes it is the leader.
-    fn led(&self) -> Vec<LedRegion> {
+    fn led_regions(&self) -> Vec<LedRegion> {
         let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
         let led_regions = up.flat_map(|store| {
             let serving = store.statuses().into_iter().filter(|s| s.view.serves && s.view.region.id != PD_REGION);
@@ -136,7 +136,7 @@ impl RegionChanger {
 
     /// Requests a random region split or merge. Does nothing if `border`, the workload's generator, returns no split
     /// keys.
-    async fn reshape(
+    async fn split_or_merge(
         &self,
         led_regions: &[LedRegion],
         border: &SplitKeyGenerator,
@@ -159,7 +159,7 @@ impl RegionChanger {
             led_region.region.range.contains(key) && led_region.region.range.start != *key
         };
         let Some(led_region) = keys.first().and_then(|key| led_regions.iter().find(|l| inside(l, key))) else { return };
-        if self.led().len() >= REGIONS_AT_MOST {
+        if self.led_regions().len() >= REGIONS_AT_MOST {
             return;
         }
         let mut id = || {
@@ -172,7 +172,7 @@ impl RegionChanger {
             peers: led_region.region.peers.iter().map(|_| PeerId(id())).collect(),
         });
         let (store, target, at) = (led_region.store.clone(), led_region.target(), at.collect());
-        self.note("splits", async move { store.split(&target, at).await.map(drop) }).await;
+        self.run_and_count("splits", async move { store.split(&target, at).await.map(drop) }).await;
     }
 
     /// Merges a region into a neighbour. That needs both to have replicas on the same stores; if they do not, moves the
@@ -186,20 +186,20 @@ impl RegionChanger {
         };
         let Some(into) = led_regions.iter().find(touches).map(|l| &l.region) else { return };
         let (store, target) = (source.store.clone(), source.target());
-        let changes = come_together(source, into, next_id);
+        let changes = colocation_changes(source, into, next_id);
         if changes.is_empty() {
             let into = Region::clone(into);
-            return self.note("merges", async move { store.merge(&target, &into).await.map(drop) }).await;
+            return self.run_and_count("merges", async move { store.merge(&target, &into).await.map(drop) }).await;
         }
-        self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
+        self.run_and_count("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
     async fn change_peers(&self, led_regions: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let led_region = &led_regions[rng.random_range(0..led_regions.len())];
-        if let Some(change) = self.spite(led_region) {
+        if let Some(change) = self.unsafe_demotion(led_region) {
             let (store, target) = (led_region.store.clone(), led_region.target());
             return self
-                .note("memberships", async move { store.change_peers(&target, vec![change]).await.map(drop) })
+                .run_and_count("memberships", async move { store.change_peers(&target, vec![change]).await.map(drop) })
                 .await;
         }
         let mut changes = Vec::new();
@@ -219,33 +219,33 @@ impl RegionChanger {
             }
         }
         let (store, target) = (led_region.store.clone(), led_region.target());
-        self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
+        self.run_and_count("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
     /// If a region has three voters and one is down, returns a deliberately unsafe change that demotes a live voter.
     /// That change would cost the region its quorum. Returns `None` for other regions.
-    fn spite(&self, led_region: &LedRegion) -> Option<PeerChange> {
+    fn unsafe_demotion(&self, led_region: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led_region.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
         let lives = voters.iter().find(|p| p.id != led_region.peer && !down(p))?;
         (voters.len() == 3 && voters.iter().any(|p| down(&p))).then_some(PeerChange::Demote(lives.id))
     }
 
-    async fn transfer(&self, led_regions: &[LedRegion], rng: &mut ChaCha8Rng) {
+    async fn transfer_leader(&self, led_regions: &[LedRegion], rng: &mut ChaCha8Rng) {
         let led_region = &led_regions[rng.random_range(0..led_regions.len())];
         let to = led_region.region.peers[rng.random_range(0..led_region.region.peers.len())].store;
         let (store, target) = (led_region.store.clone(), led_region.target());
         let old = node_of(store.store());
         let deafness = rng.random_bool(0.5).then(|| rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX));
         if let Some(within) = deafness {
-            self.world.spawn(Owner::Harness, self.clone().deafen(old, within));
+            self.world.spawn(Owner::Harness, self.clone().drop_inbound_messages(old, within));
         }
-        self.note("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
+        self.run_and_count("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
     }
 
     /// Waits for `within`, and then drops all messages to `node` for `DEAF_FOR`. A leader that is transferring its
     /// leadership then does not learn whether the transfer succeeded.
-    async fn deafen(self, node: usize, within: Duration) {
+    async fn drop_inbound_messages(self, node: usize, within: Duration) {
         self.world.sleep(Owner::Harness, within).await;
         let others: Vec<_> = (0..self.stores.nodes()).filter(|other| *other != node).collect();
         others.iter().for_each(|&other| self.stores.network().cut(other, node));
@@ -253,7 +253,7 @@ impl RegionChanger {
         others.iter().for_each(|&other| self.stores.network().mend(other, node));
     }
 
-    async fn note(
+    async fn run_and_count(
         &self,
         description: &'static str,
         change: impl Future<Output = Result<(), AdminError>> + Send + 'static,
@@ -285,7 +285,7 @@ impl RegionChanger {
         for (id, here) in &replicas {
             let newest = here.values().map(|s| &s.view.region).max_by_key(|r| r.epoch).expect("one is here");
             self.check_region(*id, newest, here)?;
-            if let Err(reason) = self.compare(newest, here)? {
+            if let Err(reason) = self.compare_replicas(newest, here)? {
                 return Ok(Err(reason));
             }
             regions.push(newest.clone());
@@ -323,12 +323,16 @@ impl RegionChanger {
 
     /// Checks that a region's replicas hold the same data. The outer `Err` means that their applied indexes still
     /// differ.
-    fn compare(&self, region: &Region, here: &BTreeMap<StoreId, ReplicaStatus>) -> Result<Result<(), String>, String> {
+    fn compare_replicas(
+        &self,
+        region: &Region,
+        here: &BTreeMap<StoreId, ReplicaStatus>,
+    ) -> Result<Result<(), String>, String> {
         let inspect = |store: &StoreId| {
             let runs_it = |node: &usize| self.stores.store(*node).is_some_and(|handle| handle.store() == *store);
             let engine = self.stores.engine((0..self.stores.nodes()).find(runs_it).ok_or("a store has stopped")?);
             let tree = tree_of(&*engine.snapshot(), region).map_err(|error| format!("{store}: {error}"))?;
-            Ok::<_, String>((*store, (applied(&engine, region.id), tree)))
+            Ok::<_, String>((*store, (applied_index(&engine, region.id), tree)))
         };
         let seen: BTreeMap<_, _> = here.keys().map(inspect).collect::<Result<_, _>>()?;
         let indexes: BTreeMap<_, _> = seen.iter().map(|(store, (applied, _))| (store, applied)).collect();
@@ -347,7 +351,7 @@ impl RegionChanger {
 
 /// Returns the next membership changes that move the replicas of the region `source` to the stores of the region
 /// `into`, so that the two can merge.
-fn come_together(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
+fn colocation_changes(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
     let mut changes = Vec::new();
     for there in &into.peers {
         match source.region.peer_on(there.store) {
@@ -366,7 +370,7 @@ fn come_together(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<Pe
 }
 
 /// Reads a region's applied index directly from the storage engine. The index that the store reports may lag behind it.
-fn applied(engine: &MemoryEngine, region: RegionId) -> Option<LogIndex> {
+fn applied_index(engine: &MemoryEngine, region: RegionId) -> Option<LogIndex> {
     let value = engine.snapshot().get(Cf::Meta, &keys::apply_key(region)).expect("memory does not fail")?;
     Some(keys::decode_apply(&value).expect("a store writes what it can read").applied.index)
 }

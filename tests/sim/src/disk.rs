@@ -21,9 +21,9 @@ struct State {
     rng: ChaCha8Rng,
     slow_until: Duration,
     stalled_until: Duration,
-    free: u64,
+    free_bytes: u64,
     /// If set, the next log write fails and this sender is notified.
-    failing: Option<oneshot::Sender<()>>,
+    fail_next_write: Option<oneshot::Sender<()>>,
 }
 
 /// The timing and faults of one node's disk. It persists across the node's restarts.
@@ -37,7 +37,8 @@ impl Disk {
     /// Creates a healthy simulated disk. Its random choices come from the simulation's random stream called `name`.
     pub fn new(world: World, name: &str) -> Disk {
         let (slow_until, stalled_until) = (Duration::ZERO, Duration::ZERO);
-        let state = State { rng: world.rng(name), slow_until, stalled_until, free: DISK_BYTES, failing: None };
+        let state =
+            State { rng: world.rng(name), slow_until, stalled_until, free_bytes: DISK_BYTES, fail_next_write: None };
         Disk { world, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -69,24 +70,24 @@ impl Disk {
 
     /// How many bytes are free.
     pub fn free(&self) -> u64 {
-        self.state.lock().free
+        self.state.lock().free_bytes
     }
 
     /// Sets the free space in bytes, as if other files had filled the disk.
     pub fn fill(&self, free: u64) {
-        self.state.lock().free = free;
+        self.state.lock().free_bytes = free;
     }
 
     /// Makes the next log write fail. The receiver is notified when that happens.
     pub fn fail(&self) -> oneshot::Receiver<()> {
         let (failure_sender, failed) = oneshot::channel();
-        self.state.lock().failing = Some(failure_sender);
+        self.state.lock().fail_next_write = Some(failure_sender);
         failed
     }
 
     /// Returns whether the log write that begins now fails. If so, the store must crash.
     pub fn has_failed(&self) -> bool {
-        let Some(failure_sender) = self.state.lock().failing.take() else { return false };
+        let Some(failure_sender) = self.state.lock().fail_next_write.take() else { return false };
         self.world.count("failed log writes", 1);
         // Ignore a send error: the receiver may have been dropped.
         let _ = failure_sender.send(());
@@ -96,7 +97,7 @@ impl Disk {
     /// Clears all faults of the disk.
     pub fn heal(&self) {
         let mut state = self.state.lock();
-        (state.free, state.failing) = (DISK_BYTES, None);
+        (state.free_bytes, state.fail_next_write) = (DISK_BYTES, None);
         state.slow_until = Duration::ZERO;
         state.stalled_until = Duration::ZERO;
     }

@@ -214,12 +214,12 @@ pub async fn torment(
     // Each seed uses its own random subset of the fault kinds, so that some seeds repeat a few faults many times.
     kinds.shuffle(&mut rng);
     kinds.truncate(rng.random_range(2..=kinds.len()));
-    let mut nemesis = Nemesis { world: world.clone(), network, victim, rng };
+    let mut nemesis = Nemesis { world: world.clone(), network, target: victim, rng };
     while world.now() < until {
         let quiet = nemesis.rng.random_range(QUIET_MIN..QUIET_MAX);
         world.sleep(Owner::Harness, quiet).await;
         let kind = kinds[nemesis.rng.random_range(0..kinds.len())];
-        nemesis.strike(kind).await;
+        nemesis.inject(kind).await;
     }
     nemesis.heal();
 }
@@ -227,28 +227,28 @@ pub async fn torment(
 struct Nemesis {
     world: World,
     network: Network,
-    victim: Arc<dyn FaultTarget>,
+    target: Arc<dyn FaultTarget>,
     rng: ChaCha8Rng,
 }
 
 impl Nemesis {
-    async fn strike(&mut self, fault: Fault) {
+    async fn inject(&mut self, fault: Fault) {
         let lasts = self.rng.random_range(LASTS_MIN..LASTS_MAX);
-        let node = self.choose();
+        let node = self.choose_node();
         self.world.trace("fault", fault as u64);
         tracing::debug!(now = ?self.world.now(), ?fault, node, ?lasts, "fault");
         match fault {
             Fault::Crash => self.crash(&[node], lasts).await,
-            Fault::Bridge => self.bridge(node, lasts).await,
-            Fault::Coup => self.coup(node).await,
-            Fault::Relapse => self.relapse(node, lasts).await,
-            Fault::HeirDies => self.heir_dies().await,
+            Fault::Bridge => self.partition_with_bridge(node, lasts).await,
+            Fault::Coup => self.crash_new_leader(node).await,
+            Fault::Relapse => self.crash_during_snapshot(node, lasts).await,
+            Fault::HeirDies => self.crash_after_merge().await,
             Fault::CrashAll => {
-                let all: Vec<_> = (0..self.victim.nodes()).collect();
+                let all: Vec<_> = (0..self.target.nodes()).collect();
                 self.crash(&all, lasts / 4).await;
             }
             Fault::CrashMajority => {
-                let majority: Vec<_> = (0..self.victim.nodes()).filter(|n| *n != node).collect();
+                let majority: Vec<_> = (0..self.target.nodes()).filter(|n| *n != node).collect();
                 self.crash(&majority, lasts / 4).await;
             }
             Fault::Isolate => {
@@ -257,7 +257,7 @@ impl Nemesis {
             }
             Fault::OneWay => {
                 self.world.count("one-way cuts", 1);
-                let other = (node + self.rng.random_range(1..self.victim.nodes())) % self.victim.nodes();
+                let other = (node + self.rng.random_range(1..self.target.nodes())) % self.target.nodes();
                 self.network.cut(node, other);
                 self.wait(lasts).await;
                 self.network.heal();
@@ -273,39 +273,39 @@ impl Nemesis {
                 self.world.pause(node, lasts);
                 self.wait(lasts).await;
             }
-            Fault::Starvation => self.starve(node, lasts * 4).await,
-            Fault::Exile => self.exile(node, EXILE_MIN..EXILE_MAX).await,
-            Fault::LongExile => self.exile(node, EXILE_MAX..LONG_EXILE_MAX).await,
-            Fault::Absence => self.absence(node).await,
+            Fault::Starvation => self.pause_repeatedly(node, lasts * 4).await,
+            Fault::Exile => self.outlast_lease(node, EXILE_MIN..EXILE_MAX).await,
+            Fault::LongExile => self.outlast_lease(node, EXILE_MAX..LONG_EXILE_MAX).await,
+            Fault::Absence => self.cut_off_until_dead(node).await,
             // Do not wait for these two disk faults to end, so that they overlap with the faults that are injected
             // next.
-            Fault::SlowDisk => self.victim.disk(node).slow_down(lasts),
-            Fault::StalledDisk => self.victim.disk(node).stall(lasts),
+            Fault::SlowDisk => self.target.disk(node).slow_down(lasts),
+            Fault::StalledDisk => self.target.disk(node).stall(lasts),
             Fault::FullDisk => self.fill_disk(node, lasts).await,
             Fault::FailedLog => {
-                let failed = self.victim.disk(node).fail();
+                let failed = self.target.disk(node).fail();
                 if let Either::Left((Ok(()), _)) = select(failed, pin!(self.world.sleep(Owner::Harness, lasts))).await {
                     self.crash(&[node], lasts).await;
                 }
-                self.victim.disk(node).heal();
+                self.target.disk(node).heal();
             }
             Fault::ClockJump => {
                 self.world.count("clock jumps", 1);
-                self.victim.jump_clock(node, self.rng.random_range(-5_000..5_000));
+                self.target.jump_clock(node, self.rng.random_range(-5_000..5_000));
             }
             Fault::StandingClock => {
                 self.world.count("standing clocks", 1);
                 let by_ms = lasts.as_millis() as i64;
-                (0..self.victim.nodes()).for_each(|node| self.victim.jump_clock(node, -by_ms));
+                (0..self.target.nodes()).for_each(|node| self.target.jump_clock(node, -by_ms));
                 self.wait(lasts).await;
             }
         }
     }
 
     /// Chooses the node to hit: half of the time a leader, otherwise any node.
-    fn choose(&mut self) -> NodeIndex {
-        let all = self.victim.nodes();
-        let leaders: Vec<_> = (0..all).filter(|node| self.victim.leads(*node)).collect();
+    fn choose_node(&mut self) -> NodeIndex {
+        let all = self.target.nodes();
+        let leaders: Vec<_> = (0..all).filter(|node| self.target.leads(*node)).collect();
         let any = self.rng.random_range(0..all);
         match leaders.is_empty() || self.rng.random_bool(0.5) {
             true => any,
@@ -314,7 +314,7 @@ impl Nemesis {
     }
 
     async fn isolate(&self, node: NodeIndex, lasts: Duration) {
-        for other in (0..self.victim.nodes()).filter(|other| *other != node) {
+        for other in (0..self.target.nodes()).filter(|other| *other != node) {
             self.network.cut(node, other);
             self.network.cut(other, node);
         }
@@ -322,7 +322,7 @@ impl Nemesis {
         self.network.heal();
     }
 
-    async fn starve(&mut self, node: NodeIndex, lasts: Duration) {
+    async fn pause_repeatedly(&mut self, node: NodeIndex, lasts: Duration) {
         self.world.count("starvations", 1);
         let (until, longest) = (self.world.now() + lasts, self.rng.random_range(LASTS_MIN..STARVED_PAUSE_MAX));
         while self.world.now() < until {
@@ -332,13 +332,13 @@ impl Nemesis {
         }
     }
 
-    async fn exile(&mut self, node: NodeIndex, lasts: std::ops::Range<Duration>) {
+    async fn outlast_lease(&mut self, node: NodeIndex, lasts: std::ops::Range<Duration>) {
         self.world.count("exiles", 1);
         let lasts = self.rng.random_range(lasts);
         match self.rng.random_range(0..3) {
             0 => self.isolate(node, lasts).await,
             1 => {
-                (0..self.victim.nodes()).filter(|other| *other != node).for_each(|other| self.network.cut(other, node));
+                (0..self.target.nodes()).filter(|other| *other != node).for_each(|other| self.network.cut(other, node));
                 self.wait(lasts).await;
                 self.network.heal();
             }
@@ -351,11 +351,11 @@ impl Nemesis {
 
     /// Injects `Fault::Absence`: pauses or isolates a node until PD declares that node's SQL layer dead. It usually
     /// avoids the PD leader's node, because electing a new PD leader would delay that declaration.
-    async fn absence(&mut self, any: NodeIndex) {
+    async fn cut_off_until_dead(&mut self, any: NodeIndex) {
         self.world.count("absences", 1);
         let lasts = self.rng.random_range(ABSENCE_MIN..ABSENCE_MAX);
-        let away = self.victim.leads_pd(any) && self.rng.random_bool(0.8);
-        let node = if away { (any + 1) % self.victim.nodes() } else { any };
+        let away = self.target.leads_pd(any) && self.rng.random_bool(0.8);
+        let node = if away { (any + 1) % self.target.nodes() } else { any };
         if self.rng.random_bool(0.3) {
             return self.isolate(node, lasts).await;
         }
@@ -366,22 +366,22 @@ impl Nemesis {
     async fn fill_disk(&mut self, node: NodeIndex, lasts: Duration) {
         self.world.count("full disks", 1);
         let free = FREE_BYTES[self.rng.random_range(0..FREE_BYTES.len())];
-        self.victim.disk(node).fill(free);
+        self.target.disk(node).fill(free);
         self.wait(lasts.max(HAND_OVER_MAX)).await;
-        let led = self.victim.leads_beside_heirs(node);
+        let led = self.target.leads_beside_heirs(node);
         if !led.is_empty() {
             self.wait(LOOK_AGAIN).await;
         }
-        if let Some((region, term)) = led.intersection(&self.victim.leads_beside_heirs(node)).next() {
+        if let Some((region, term)) = led.intersection(&self.target.leads_beside_heirs(node)).next() {
             self.world
                 .fail(format!("the disk of node {node} is full, and it goes on leading {region} in term {}", term.0));
         }
-        self.victim.disk(node).fill(DISK_BYTES);
+        self.target.disk(node).fill(DISK_BYTES);
     }
 
-    async fn bridge(&mut self, middle: NodeIndex, lasts: Duration) {
+    async fn partition_with_bridge(&mut self, middle: NodeIndex, lasts: Duration) {
         self.world.count("bridges", 1);
-        let ends: Vec<_> = (0..self.victim.nodes()).filter(|node| *node != middle).collect();
+        let ends: Vec<_> = (0..self.target.nodes()).filter(|node| *node != middle).collect();
         for &(from, to) in &[(ends[0], ends[1]), (ends[1], ends[0])] {
             self.network.cut(from, to);
         }
@@ -396,9 +396,9 @@ impl Nemesis {
             self.network.cut(mute, middle);
             self.network.cut(middle, mute);
             self.world.count("crashes", 1);
-            self.victim.crash(middle);
+            self.target.crash(middle);
             self.wait(down).await;
-            self.victim.boot(middle);
+            self.target.boot(middle);
             self.wait(muted).await;
             self.network.mend(mute, middle);
             self.network.mend(middle, mute);
@@ -407,13 +407,13 @@ impl Nemesis {
         self.network.heal();
     }
 
-    async fn relapse(&mut self, node: NodeIndex, lasts: Duration) {
+    async fn crash_during_snapshot(&mut self, node: NodeIndex, lasts: Duration) {
         self.isolate(node, lasts.max(AWAY_MIN)).await;
         // Sometimes send the snapshot over lossy links, which also corrupt its chunks.
         if self.rng.random_bool(0.3) {
             self.network.set_quality(LinkQuality::ROUGH);
         }
-        let (taken, patience) = (self.victim.next_snapshot(), self.world.sleep(Owner::Harness, SNAPSHOT_WAIT));
+        let (taken, patience) = (self.target.next_snapshot(), self.world.sleep(Owner::Harness, SNAPSHOT_WAIT));
         if let Either::Left((Ok(store), _)) = select(taken, pin!(patience)).await {
             self.world.count("relapses", 1);
             let steps = self.rng.random_range(Duration::ZERO..SNAPSHOT_STEPS_MAX);
@@ -424,8 +424,8 @@ impl Nemesis {
         self.network.set_quality(LinkQuality::CALM);
     }
 
-    async fn heir_dies(&mut self) {
-        let (merged, patience) = (self.victim.next_merge(), self.world.sleep(Owner::Harness, MERGE_WAIT));
+    async fn crash_after_merge(&mut self) {
+        let (merged, patience) = (self.target.next_merge(), self.world.sleep(Owner::Harness, MERGE_WAIT));
         if let Either::Left((Ok(store), _)) = select(merged, pin!(patience)).await {
             self.world.count("heirs killed", 1);
             let lives = self.rng.random_range(Duration::ZERO..HEIR_LIVES_MAX);
@@ -435,13 +435,13 @@ impl Nemesis {
         }
     }
 
-    async fn coup(&mut self, old: NodeIndex) {
-        let others: Vec<_> = (0..self.victim.nodes()).filter(|node| *node != old).collect();
+    async fn crash_new_leader(&mut self, old: NodeIndex) {
+        let others: Vec<_> = (0..self.target.nodes()).filter(|node| *node != old).collect();
         for &other in &others {
             self.network.cut(old, other);
             self.network.cut(other, old);
         }
-        let (elected, patience) = (self.victim.next_election(), self.world.sleep(Owner::Harness, ELECTION_WAIT));
+        let (elected, patience) = (self.target.next_election(), self.world.sleep(Owner::Harness, ELECTION_WAIT));
         let winner = match select(elected, pin!(patience)).await {
             Either::Left((Ok(store), _)) if node_of(store) != old => node_of(store),
             _ => return self.network.heal(),
@@ -451,12 +451,12 @@ impl Nemesis {
         // its first log entry.
         let grace = self.rng.random_range(Duration::ZERO..GRACE_MAX);
         self.wait(grace).await;
-        others.iter().for_each(|&node| self.victim.crash(node));
+        others.iter().for_each(|&node| self.target.crash(node));
         self.network.heal();
         for &node in others.iter().filter(|node| **node != winner).chain([&winner]) {
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.wait(down).await;
-            self.victim.boot(node);
+            self.target.boot(node);
             // Wait before restarting the next node, so that the nodes that are already up can hold another election.
             let alone = self.rng.random_range(BLINK_MIN..ELECTION_WAIT / 2);
             self.wait(alone).await;
@@ -467,17 +467,17 @@ impl Nemesis {
         // In half of the crashes the disks stall first, so that everything appended during the stall is lost.
         if self.rng.random_bool(0.5) {
             let dying = self.rng.random_range(BLINK_MIN..BLINK_MAX);
-            nodes.iter().for_each(|&node| self.victim.disk(node).stall(dying * 2));
+            nodes.iter().for_each(|&node| self.target.disk(node).stall(dying * 2));
             self.wait(dying).await;
         }
         for &node in nodes {
             self.world.count("crashes", 1);
-            self.victim.crash(node);
+            self.target.crash(node);
         }
         self.wait(down).await;
         for &node in nodes {
-            self.victim.disk(node).heal();
-            self.victim.boot(node);
+            self.target.disk(node).heal();
+            self.target.boot(node);
             let between = self.rng.random_range(Duration::ZERO..Duration::from_millis(300));
             self.wait(between).await;
         }
@@ -490,10 +490,10 @@ impl Nemesis {
     fn heal(&self) {
         self.network.heal();
         self.network.set_quality(LinkQuality::CALM);
-        for node in 0..self.victim.nodes() {
-            self.victim.disk(node).heal();
+        for node in 0..self.target.nodes() {
+            self.target.disk(node).heal();
             if self.world.owner(node).is_none() {
-                self.victim.boot(node);
+                self.target.boot(node);
             }
         }
     }

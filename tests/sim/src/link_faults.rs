@@ -90,7 +90,7 @@ pub async fn inject(world: World, cluster: KvCluster, seed: u64) {
     for (fault, name) in KINDS.into_iter().cycle().skip(first).take(FAULTS as usize) {
         world.sleep(Owner::Harness, rng.random_range(Duration::ZERO..QUIET_MAX)).await;
         world.count(name, 1);
-        let (ends, majority) = begin(&cluster, fault, &mut rng);
+        let (ends, majority) = start_fault(&cluster, fault, &mut rng);
         tracing::debug!(now = ?world.now(), ?fault, ?ends, "link fault");
         world.sleep(Owner::Harness, RECOVERY / 2).await;
         if majority.len() == cluster.nodes() && rng.random_bool(0.5) {
@@ -107,7 +107,11 @@ pub async fn inject(world: World, cluster: KvCluster, seed: u64) {
 }
 
 /// Begins a fault. Returns the two ends of its link, and the nodes that must go on committing.
-fn begin(cluster: &KvCluster, fault: LinkFault, rng: &mut ChaCha8Rng) -> ((NodeIndex, NodeIndex), Vec<NodeIndex>) {
+fn start_fault(
+    cluster: &KvCluster,
+    fault: LinkFault,
+    rng: &mut ChaCha8Rng,
+) -> ((NodeIndex, NodeIndex), Vec<NodeIndex>) {
     let (network, nodes) = (cluster.network(), cluster.nodes());
     let prefers_pd = fault == LinkFault::WithoutRelay || rng.random_bool(0.5);
     let from = (0..nodes).find(|node| prefers_pd && cluster.leads_pd(*node)).unwrap_or(rng.random_range(0..nodes));
@@ -148,7 +152,7 @@ async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeInde
         probes.push((node, commits.clone()));
         world.spawn(owner, async move {
             while probe_world.now() < until {
-                commits.fetch_add(u64::from(probe(&client, node).await.is_ok()), Ordering::Relaxed);
+                commits.fetch_add(u64::from(probe_writes(&client, node).await.is_ok()), Ordering::Relaxed);
                 probe_world.sleep(owner, PROBE_PAUSE).await;
             }
         });
@@ -169,7 +173,7 @@ async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeInde
 }
 
 /// Writes a key of `node` in each of the bank's tables, which lie in different regions.
-async fn probe(client: &kv::Client, node: NodeIndex) -> Result<(), kv::Error> {
+async fn probe_writes(client: &kv::Client, node: NodeIndex) -> Result<(), kv::Error> {
     let txn = client.begin().await?;
     for table in (keyspace::FIRST_USER_TABLE..).take(TABLES as usize) {
         let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, PROBE_INDEX).to_vec();

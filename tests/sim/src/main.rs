@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     for seed in arguments.seeds.clone() {
         for &kind in &arguments.kinds {
             let again = seed % arguments.repeat == 0;
-            match judge(seed, kind, &arguments.settings, again) {
+            match run_seed(seed, kind, &arguments.settings, again) {
                 Ok(report) => {
                     println!("seed {seed} {kind:?}: ok, {} events, trace {:016x}", report.events, report.hash);
                     coverage.merge(&report.coverage);
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
                     failed += 1;
                     println!(
                         "seed {seed} {kind:?} at commit {}: {reason}\n  replay: ./dev sim --seed {seed} --kind {kind:?}",
-                        commit()
+                        git_commit()
                     );
                 }
             }
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn judge(seed: u64, kind: Kind, settings: &Settings, again: bool) -> Result<Report, String> {
+fn run_seed(seed: u64, kind: Kind, settings: &Settings, again: bool) -> Result<Report, String> {
     let first = run(seed, kind, settings);
     first.verdict.clone()?;
     if !again {
@@ -86,7 +86,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 parsed.seeds = number(from)?..number(to)?;
             }
             "--repeat" => parsed.repeat = number(&value)?.max(1),
-            "--bug" => parsed.settings.bug = bug(&value)?,
+            "--bug" => parsed.settings.bug = parse_bug(&value)?,
             "--kind" => {
                 let wanted_kind = KINDS.iter().find(|kind| format!("{kind:?}").eq_ignore_ascii_case(&value));
                 parsed.kinds = vec![*wanted_kind.ok_or(format!("no kind {value} in this build; there are {KINDS:?}"))?];
@@ -98,13 +98,13 @@ fn parse(arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
 }
 
 /// Parses the name of a bug to inject, such as `Store(ForgetVote)`. The error lists the bugs of this build.
-fn bug(name: &str) -> Result<Bug, String> {
+fn parse_bug(name: &str) -> Result<Bug, String> {
     let found = BUGS.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
     found.copied().ok_or(format!("no bug {name} in this build; there are {BUGS:?}"))
 }
 
 /// Returns the git commit. A failure can only be replayed with both its seed and its commit.
-fn commit() -> String {
+fn git_commit() -> String {
     let out = Command::new("git").args(["describe", "--always", "--dirty"]).output();
     out.map_or("unknown".into(), |out| String::from_utf8_lossy(&out.stdout).trim().to_string())
 }

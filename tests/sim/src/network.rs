@@ -64,9 +64,9 @@ struct Links {
     rng: ChaCha8Rng,
     quality: LinkQuality,
     /// The directed links (from, to) that drop all messages.
-    cut: BTreeSet<(NodeIndex, NodeIndex)>,
+    cut_links: BTreeSet<(NodeIndex, NodeIndex)>,
     /// The directed links whose quality is not `quality`.
-    degraded: BTreeMap<(NodeIndex, NodeIndex), LinkQuality>,
+    degraded_links: BTreeMap<(NodeIndex, NodeIndex), LinkQuality>,
     /// The relay that a node has chosen for its traffic to another, by (caller, callee).
     relays: BTreeMap<(NodeIndex, NodeIndex), NodeIndex>,
     /// Whether `relays` is ignored.
@@ -88,8 +88,8 @@ impl Network {
         let links = Links {
             rng: world.rng("network"),
             quality: LinkQuality::CALM,
-            cut: BTreeSet::new(),
-            degraded: BTreeMap::new(),
+            cut_links: BTreeSet::new(),
+            degraded_links: BTreeMap::new(),
             relays: BTreeMap::new(),
             relays_fail: false,
         };
@@ -115,7 +115,7 @@ impl Network {
 
     /// Sets the quality of one directed link (from, to) until [`Network::heal`].
     pub fn degrade(&self, link: (NodeIndex, NodeIndex), quality: LinkQuality) {
-        self.links.lock().degraded.insert(link, quality);
+        self.links.lock().degraded_links.insert(link, quality);
     }
 
     /// Sets the quality of all links for future messages.
@@ -125,19 +125,19 @@ impl Network {
 
     /// Drops all messages from `from` to `to`. The reverse direction is not affected.
     pub fn cut(&self, from: NodeIndex, to: NodeIndex) {
-        self.links.lock().cut.insert((from, to));
+        self.links.lock().cut_links.insert((from, to));
     }
 
     /// Restores the link from `from` to `to`.
     pub fn mend(&self, from: NodeIndex, to: NodeIndex) {
-        self.links.lock().cut.remove(&(from, to));
+        self.links.lock().cut_links.remove(&(from, to));
     }
 
     /// Restores all cut and degraded links, and the relays.
     pub fn heal(&self) {
         let mut links = self.links.lock();
-        links.cut.clear();
-        links.degraded.clear();
+        links.cut_links.clear();
+        links.degraded_links.clear();
         links.relays_fail = false;
     }
 
@@ -152,19 +152,19 @@ impl Network {
         deliver: impl Fn() + Send + Sync + 'static,
     ) {
         let relay = self.relay(from, to);
-        let Some(delay) = self.transit(from, relay, to) else { return };
+        let Some(delay) = self.route_delay(from, relay, to) else { return };
         let deliver = Arc::new(deliver);
         let doubled = {
             let mut links = self.links.lock();
             let doubled = links.quality.doubled_per_mille;
-            hit(&mut links.rng, doubled)
+            chance_per_mille(&mut links.rng, doubled)
         };
-        if doubled && let Some(later) = self.transit(from, relay, to) {
+        if doubled && let Some(later) = self.route_delay(from, relay, to) {
             self.world.count("messages doubled", 1);
             let again = deliver.clone();
-            self.arrive(to, later, label, detail, move || again());
+            self.schedule_delivery(to, later, label, detail, move || again());
         }
-        self.arrive(to, delay, label, detail, move || deliver());
+        self.schedule_delivery(to, delay, label, detail, move || deliver());
     }
 
     /// Makes an RPC, which is never duplicated. `serve` runs on the callee. A broken connection is reported to the
@@ -188,19 +188,19 @@ impl Network {
             return Err(CallFailure::Unreachable);
         }
         let relay = self.relay(from, to);
-        let Some(delay) = self.transit(from, relay, to) else {
-            self.notice_broken(from).await;
+        let Some(delay) = self.route_delay(from, relay, to) else {
+            self.await_broken_connection(from).await;
             return Err(CallFailure::Lost);
         };
         let (answer, answered) = tokio::sync::oneshot::channel();
         let network = self.clone();
-        self.arrive(to, delay, label, 0, move || {
+        self.schedule_delivery(to, delay, label, 0, move || {
             let Some(callee) = network.world.owner(to) else { return };
             let (world, serving) = (network.world.clone(), serve());
             world.spawn(callee, async move {
                 let result = serving.await;
-                if let Some(delay) = network.transit(to, relay, from) {
-                    network.arrive(from, delay, "answer", 0, move || {
+                if let Some(delay) = network.route_delay(to, relay, from) {
+                    network.schedule_delivery(from, delay, "answer", 0, move || {
                         let _ = answer.send(result);
                     });
                 }
@@ -210,7 +210,7 @@ impl Network {
             Ok(result) => Ok(result),
             // The callee crashed, or a message was lost.
             Err(_) => {
-                self.notice_broken(from).await;
+                self.await_broken_connection(from).await;
                 Err(CallFailure::Lost)
             }
         }
@@ -221,11 +221,11 @@ impl Network {
     pub fn bends(&self) -> bool {
         let mut links = self.links.lock();
         let lost = links.quality.lost_per_mille;
-        hit(&mut links.rng, lost)
+        chance_per_mille(&mut links.rng, lost)
     }
 
     /// Waits for the random time until the caller notices its broken connection.
-    async fn notice_broken(&self, caller: NodeIndex) {
+    async fn await_broken_connection(&self, caller: NodeIndex) {
         let after = self.links.lock().rng.random_range(Duration::from_millis(1)..BROKEN_CALL_NOTICED_MAX);
         if let Some(owner) = self.world.owner(caller) {
             self.world.sleep(owner, after).await;
@@ -238,35 +238,35 @@ impl Network {
     }
 
     /// Draws the delay of a message from `from` to `to`. Returns `None` if it is lost, or if its relay is down.
-    fn transit(&self, from: NodeIndex, relay: Option<NodeIndex>, to: NodeIndex) -> Option<Duration> {
-        let Some(relay) = relay else { return self.hop(from, to) };
+    fn route_delay(&self, from: NodeIndex, relay: Option<NodeIndex>, to: NodeIndex) -> Option<Duration> {
+        let Some(relay) = relay else { return self.link_delay(from, to) };
         self.world.owner(relay)?;
         self.world.count("messages relayed", 1);
-        Some(self.hop(from, relay)? + self.hop(relay, to)?)
+        Some(self.link_delay(from, relay)? + self.link_delay(relay, to)?)
     }
 
     /// Draws the delay of a message on one link. Returns `None` if the link is cut or the message is lost.
-    fn hop(&self, from: NodeIndex, to: NodeIndex) -> Option<Duration> {
+    fn link_delay(&self, from: NodeIndex, to: NodeIndex) -> Option<Duration> {
         let mut links = self.links.lock();
-        let Links { rng, quality, cut, degraded, .. } = &mut *links;
+        let Links { rng, quality, cut_links: cut, degraded_links: degraded, .. } = &mut *links;
         let quality = degraded.get(&(from, to)).unwrap_or(&*quality);
         if cut.contains(&(from, to)) {
             self.world.count("messages cut off", 1);
             return None;
         }
-        if hit(rng, quality.lost_per_mille) {
+        if chance_per_mille(rng, quality.lost_per_mille) {
             self.world.count("messages lost", 1);
             return None;
         }
         let delay = rng.random_range(quality.delay_min..=quality.delay_max);
-        if hit(rng, quality.spiked_per_mille) {
+        if chance_per_mille(rng, quality.spiked_per_mille) {
             self.world.count("messages overtaken", 1);
             return Some(delay + quality.delay_max * 10);
         }
         Some(delay)
     }
 
-    fn arrive(
+    fn schedule_delivery(
         &self,
         to: NodeIndex,
         delay: Duration,
@@ -282,6 +282,6 @@ impl Network {
     }
 }
 
-fn hit(rng: &mut ChaCha8Rng, per_mille: u32) -> bool {
+fn chance_per_mille(rng: &mut ChaCha8Rng, per_mille: u32) -> bool {
     per_mille > 0 && rng.random_range(0..1000) < per_mille
 }

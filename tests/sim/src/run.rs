@@ -197,7 +197,7 @@ pub const KINDS: &[Kind] = &[
 
 impl Kind {
     /// Returns the kinds of faults to inject, and the length of the fault injection phase.
-    fn torment(self) -> (Vec<Fault>, Duration) {
+    fn fault_plan(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
             Kind::Register | Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
@@ -230,7 +230,7 @@ impl Kind {
     }
 
     /// Returns the number of nodes in the cluster.
-    fn nodes(self) -> usize {
+    fn node_count(self) -> usize {
         match self {
             Kind::Rebalance | Kind::FeedRebalance | Kind::LinksOfFive => MOVING_NODES,
             #[cfg(feature = "sql")]
@@ -240,7 +240,7 @@ impl Kind {
     }
 
     /// Returns how much virtual time a run may take in addition to its fault phase.
-    fn patience(self) -> Duration {
+    fn time_limit(self) -> Duration {
         match self {
             // This workload's final check waits twice for PD to move replicas, which can take minutes.
             #[cfg(feature = "sql")]
@@ -252,7 +252,7 @@ impl Kind {
 }
 
 /// Returns PD settings with tiny size and time thresholds, so that regions split, merge and move within a short run.
-fn hasty() -> node::Rules {
+fn aggressive_pd_rules() -> node::Rules {
     let (split_bytes, merge_bytes) = (12 << 10, 4 << 10);
     node::Rules {
         down_after_ms: 7_000,
@@ -280,28 +280,28 @@ pub struct Report {
 /// Runs one simulation of the workload `kind`, with all random choices derived from `seed`.
 pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     // Mix the workload's kind into the seed, so that different workloads do not get the same faults.
-    let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.nodes());
+    let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.node_count());
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
-    let append = |workload: Append| perform(kind, world.clone(), nodes(&world), Arc::new(workload));
+    let append = |workload: Append| run_scenario(kind, world.clone(), nodes(&world), Arc::new(workload));
     #[cfg(feature = "sql")]
     let gateways = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
     match kind {
-        Kind::Stores => perform(kind, world.clone(), stores(&world), Arc::new(Register::default())),
-        Kind::Register => perform(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
-        Kind::Bank => perform(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
+        Kind::Stores => run_scenario(kind, world.clone(), stores(&world), Arc::new(Register::default())),
+        Kind::Register => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
+        Kind::Bank => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
         Kind::LargeTxn => {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), SpillingApplication);
-            perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
+            run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
-        Kind::ColumnBlocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
-        Kind::Damage => damage_files(&world, settings),
-        Kind::Feed | Kind::FeedRebalance => follow_feed(kind, &world, settings),
-        Kind::Links | Kind::LinksOfFive => fail_links(kind, &world, settings, seed),
-        Kind::RowLock => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
+        Kind::ColumnBlocks => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::Damage => run_file_damage(&world, settings),
+        Kind::Feed | Kind::FeedRebalance => run_change_feed(kind, &world, settings),
+        Kind::Links | Kind::LinksOfFive => run_link_faults(kind, &world, settings, seed),
+        Kind::RowLock => run_scenario(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::FollowerRead => {
             let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
-            perform(kind, world.clone(), nodes, Arc::new(StaleReadWorkload::default()))
+            run_scenario(kind, world.clone(), nodes, Arc::new(StaleReadWorkload::default()))
         }
         Kind::Append => append(Append::new(Level::Strict)),
         Kind::AppendSnapshot => append(Append::new(Level::RepeatableRead)),
@@ -309,103 +309,122 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::AppendContended => append(Append::without_think_time()),
         Kind::PublicKv => {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), PublicKvApplication::default());
-            perform(kind, world.clone(), nodes, Arc::new(Register::default()))
+            run_scenario(kind, world.clone(), nodes, Arc::new(Register::default()))
         }
         Kind::Rebalance => {
-            let nodes = Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), KvOnly, hasty());
-            perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
+            let nodes =
+                Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), KvOnly, aggressive_pd_rules());
+            run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         #[cfg(feature = "sql")]
-        Kind::SqlRegister | Kind::Starved => perform(kind, world.clone(), gateways(&world), sql::checked::<Register>()),
+        Kind::SqlRegister | Kind::Starved => {
+            run_scenario(kind, world.clone(), gateways(&world), sql::checked::<Register>())
+        }
         #[cfg(feature = "sql")]
-        Kind::SqlBank => perform(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
+        Kind::SqlBank => run_scenario(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
         #[cfg(feature = "sql")]
         Kind::Schema => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, stale_reads::rules());
-            perform(kind, world.clone(), gateways, sql::checked::<Schema>())
+            run_scenario(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
         #[cfg(feature = "sql")]
-        Kind::Migrations => in_sessions::<Migrations>(kind, &world, settings),
+        Kind::Migrations => run_sql_sessions::<Migrations>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Warehouse => in_sessions::<Warehouse>(kind, &world, settings),
+        Kind::Warehouse => run_sql_sessions::<Warehouse>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::ForeignKey => in_sessions::<ForeignKeyWorkload>(kind, &world, settings),
+        Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::DeferredUnique => in_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
+        Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Exclusion => in_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
+        Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
         #[cfg(feature = "sql")]
-        Kind::Advisory => in_sessions::<AdvisoryLocks>(kind, &world, settings),
+        Kind::Advisory => run_sql_sessions::<AdvisoryLocks>(kind, &world, settings),
         #[cfg(feature = "sql")]
         Kind::IndexBuild => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
-            perform(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())
+            run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())
         }
         #[cfg(feature = "sql")]
         Kind::Placement => {
-            let gateways = Nodes::cluster_with(world.clone(), kind.nodes(), settings.clone(), Gateways::Zoned, hasty());
-            perform(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
+            let gateways = Nodes::cluster_with(
+                world.clone(),
+                kind.node_count(),
+                settings.clone(),
+                Gateways::Zoned,
+                aggressive_pd_rules(),
+            );
+            run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
         }
     }
 }
 
 /// Runs the bank workload on a cluster in which PD rebuilds the replicas of damaged stores.
-fn damage_files(world: &World, settings: &Settings) -> Report {
-    let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, hasty());
-    FileDamage::start(nodes.clone(), Kind::Damage.torment().1);
-    perform(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
+fn run_file_damage(world: &World, settings: &Settings) -> Report {
+    let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, aggressive_pd_rules());
+    FileDamage::start(nodes.clone(), Kind::Damage.fault_plan().1);
+    run_scenario(Kind::Damage, world.clone(), nodes, Arc::new(Bank::default()))
 }
 
 /// Runs the change feed's workload on a cluster whose GC lets a consumer lag for some seconds.
-fn follow_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
+fn run_change_feed(kind: Kind, world: &World, settings: &Settings) -> Report {
     let rules = stale_reads::rules();
-    let rules = if kind == Kind::FeedRebalance { node::Rules { gc: rules.gc, ..hasty() } } else { rules };
-    let nodes = Nodes::cluster_with(world.clone(), kind.nodes(), settings.clone(), FeedApplication, rules);
-    perform(kind, world.clone(), nodes, Arc::new(FeedWorkload::default()))
+    let rules = if kind == Kind::FeedRebalance { node::Rules { gc: rules.gc, ..aggressive_pd_rules() } } else { rules };
+    let nodes = Nodes::cluster_with(world.clone(), kind.node_count(), settings.clone(), FeedApplication, rules);
+    run_scenario(kind, world.clone(), nodes, Arc::new(FeedWorkload::default()))
 }
 
 /// Runs the bank workload under long faults of links.
-fn fail_links(kind: Kind, world: &World, settings: &Settings, seed: u64) -> Report {
-    let nodes = Nodes::cluster_with_relays(world.clone(), kind.nodes(), settings.clone(), KvOnly);
+fn run_link_faults(kind: Kind, world: &World, settings: &Settings, seed: u64) -> Report {
+    let nodes = Nodes::cluster_with_relays(world.clone(), kind.node_count(), settings.clone(), KvOnly);
     let long_faults = Box::pin(link_faults::inject(world.clone(), nodes.clone(), seed));
-    perform_with(kind, world.clone(), nodes, Arc::new(Bank::default()), long_faults)
+    run_with_long_faults(kind, world.clone(), nodes, Arc::new(Bank::default()), long_faults)
 }
 
 /// Runs a workload of SQL sessions on the usual cluster.
 #[cfg(feature = "sql")]
-fn in_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
+fn run_sql_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
     let gateways = Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
-    perform(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
+    run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
 }
 
-fn perform<S: SystemUnderTest>(
+fn run_scenario<S: SystemUnderTest>(
     kind: Kind,
     world: World,
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
 ) -> Report {
-    perform_with(kind, world, cluster, workload, Box::pin(std::future::ready(())))
+    run_with_long_faults(kind, world, cluster, workload, Box::pin(std::future::ready(())))
 }
 
 /// Like `perform`, but runs `long_faults` after the kind's usual faults, while the workload goes on.
-fn perform_with<S: SystemUnderTest>(
+fn run_with_long_faults<S: SystemUnderTest>(
     kind: Kind,
     world: World,
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
     long_faults: BoxFuture<'static, ()>,
 ) -> Report {
-    let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
-    let limit = torment.1 + kind.patience();
-    let (nodes, pd_changes, last_blow) =
-        (kind.nodes(), kind.nodes() > NODES || matches!(kind, Kind::Damage | Kind::Links), kind == Kind::Stores);
-    let play =
-        Scenario { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
+    let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.fault_plan());
+    let limit = torment.1 + kind.time_limit();
+    let (nodes, pd_changes, last_blow) = (
+        kind.node_count(),
+        kind.node_count() > NODES || matches!(kind, Kind::Damage | Kind::Links),
+        kind == Kind::Stores,
+    );
+    let play = Scenario {
+        world: world.clone(),
+        cluster: cluster.clone(),
+        workload,
+        fault_plan: torment,
+        node_count: nodes,
+        pd_changes,
+        last_blow,
+    };
     let noted = done.clone();
     world.spawn(Owner::Harness, async move {
-        play.perform(long_faults).await;
+        play.run(long_faults).await;
         noted.store(true, Ordering::Relaxed);
     });
     let verdict = world.run(limit, || done.load(Ordering::Relaxed));
@@ -423,8 +442,8 @@ struct Scenario<S: SystemUnderTest> {
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
     /// The kinds of faults to inject, and the duration of the fault injection phase.
-    torment: (Vec<Fault>, Duration),
-    nodes: usize,
+    fault_plan: (Vec<Fault>, Duration),
+    node_count: usize,
     /// Whether regions are changed by PD instead of by the harness.
     pd_changes: bool,
     /// Whether a node crashes permanently once the cluster is quiet.
@@ -432,16 +451,16 @@ struct Scenario<S: SystemUnderTest> {
 }
 
 impl<S: SystemUnderTest> Scenario<S> {
-    async fn perform(self, long_faults: BoxFuture<'static, ()>) {
-        for node in 0..self.nodes {
+    async fn run(self, long_faults: BoxFuture<'static, ()>) {
+        for node in 0..self.node_count {
             self.cluster.boot(node);
         }
         let workload = self.workload.clone();
-        self.insist(move |client| workload.clone().prepare(client)).await;
+        self.retry_on_each_node(move |client| workload.clone().prepare(client)).await;
         let (workload, world) = (self.workload.clone(), self.world.clone());
         self.cluster
             .on_ready(Box::new(move |node, owner, client| open_sessions(&world, &workload, node, owner, client)));
-        let (kinds, lasts) = self.torment.clone();
+        let (kinds, lasts) = self.fault_plan.clone();
         let changes = RegionChanger::new(self.world.clone(), Arc::new(self.cluster.clone()));
         let workload = self.workload.clone();
         let border: changes::SplitKeyGenerator = Arc::new(move |rng| workload.border(rng));
@@ -456,15 +475,15 @@ impl<S: SystemUnderTest> Scenario<S> {
         faults::torment(self.world.clone(), network, victim, kinds, self.world.now() + lasts).await;
         long_faults.await;
         self.workload.stop();
-        let settled = self.insist(move |_| Box::pin(std::future::ready(changes.settled()))).await;
+        let settled = self.retry_on_each_node(move |_| Box::pin(std::future::ready(changes.settled()))).await;
         if let Err(reason) = settled {
             self.world.fail(reason);
         }
         if self.last_blow {
-            self.strike_a_sleeper().await;
+            self.crash_hibernated_leader().await;
         }
         let (workload, world) = (self.workload.clone(), self.world.clone());
-        let verdict = self.insist(move |client| workload.clone().judge(client, world.clone())).await;
+        let verdict = self.retry_on_each_node(move |client| workload.clone().judge(client, world.clone())).await;
         if let Err(reason) = verdict {
             self.world.fail(reason);
         }
@@ -472,7 +491,7 @@ impl<S: SystemUnderTest> Scenario<S> {
 
     /// Waits until idle regions hibernate (stop their Raft heartbeats). Then permanently crashes a node that leads at
     /// least one region.
-    async fn strike_a_sleeper(&self) {
+    async fn crash_hibernated_leader(&self) {
         self.world.sleep(Owner::Harness, FALL_ASLEEP).await;
         if let Some(node) = (0..NODES).find(|node| self.cluster.leads(*node) && self.cluster.can_spare(*node)) {
             self.world.count("sleeping leaders killed", 1);
@@ -482,11 +501,11 @@ impl<S: SystemUnderTest> Scenario<S> {
 
     /// Retries `attempt` on one node after the other until it succeeds. Use it only while no faults are injected,
     /// because a crash of the node would lose the attempt.
-    async fn insist<T>(&self, attempt: impl Fn(S::Client) -> BoxFuture<'static, Result<T, String>>) -> T {
+    async fn retry_on_each_node<T>(&self, attempt: impl Fn(S::Client) -> BoxFuture<'static, Result<T, String>>) -> T {
         let give_up = self.world.now() + SETTLE;
         let mut turn = 0;
         loop {
-            let result = match self.cluster.client(turn % self.nodes) {
+            let result = match self.cluster.client(turn % self.node_count) {
                 Some(client) => attempt(client).await,
                 None => Err("the node is not ready".into()),
             };

@@ -61,24 +61,24 @@ pub struct StoreDrivers {
 struct HostState {
     core: StoreCore,
     turn_is_due: bool,
-    writes: Vec<LogWrite>,
+    queued_writes: Vec<LogWrite>,
     writing: bool,
     /// Whether a timer is already set to wake the store, so that it sends the Raft appends that it has held back.
     has_alarm: bool,
-    applies: Vec<ApplyTask>,
+    queued_applies: Vec<ApplyTask>,
     applying: bool,
     /// The task queues of the store's two simulated snapshot threads. One creates and sends snapshots, the other
     /// applies them.
-    snapshots: [Work; 2],
+    snapshot_queues: [SnapshotQueue; 2],
     /// The last term in which this store led each region.
-    led: BTreeMap<RegionId, Term>,
-    asleep: BTreeSet<RegionId>,
+    last_leader_terms: BTreeMap<RegionId, Term>,
+    hibernated_regions: BTreeSet<RegionId>,
     rng: ChaCha8Rng,
 }
 
 /// The task queue of one simulated thread that creates or applies Raft snapshots.
 #[derive(Default)]
-struct Work {
+struct SnapshotQueue {
     tasks: VecDeque<SnapshotTask>,
     busy: bool,
 }
@@ -90,8 +90,8 @@ pub struct StoreHost {
     applier: Applier,
     snapshots: SnapshotDriver,
     /// After a store has been inactive for this long, every Raft leader must have noticed that it is dead.
-    silence: Duration,
-    busy: Mutex<HostState>,
+    failure_detection_time: Duration,
+    state: Mutex<HostState>,
 }
 
 impl StoreHost {
@@ -103,19 +103,26 @@ impl StoreHost {
         let busy = HostState {
             core,
             turn_is_due: false,
-            writes: Vec::new(),
+            queued_writes: Vec::new(),
             writing: false,
             has_alarm: false,
-            applies: Vec::new(),
+            queued_applies: Vec::new(),
             applying: false,
-            snapshots: Default::default(),
-            led: BTreeMap::new(),
-            asleep: BTreeSet::new(),
+            snapshot_queues: Default::default(),
+            last_leader_terms: BTreeMap::new(),
+            hibernated_regions: BTreeSet::new(),
             rng,
         };
         let (engine, log) = (Arc::new(drivers.machine.engine.clone()), drivers.machine.log.clone());
         let snapshots = SnapshotDriver::new(engine, log, drivers.transport.clone(), handle.clone());
-        let host = Arc::new(StoreHost { handle, applier, snapshots, silence, busy: Mutex::new(busy), drivers });
+        let host = Arc::new(StoreHost {
+            handle,
+            applier,
+            snapshots,
+            failure_detection_time: silence,
+            state: Mutex::new(busy),
+            drivers,
+        });
         let waker = Arc::downgrade(&host);
         host.handle.set_waker(move || {
             if let Some(host) = waker.upgrade() {
@@ -134,7 +141,7 @@ impl StoreHost {
             if std::mem::replace(&mut free, seen) != seen {
                 self.handle.disk_free(seen);
             }
-            let due = self.busy.lock().core.next_turn().since(self.drivers.machine.clock.now());
+            let due = self.state.lock().core.next_turn().since(self.drivers.machine.clock.now());
             // Sleep for at least 100 µs. With a shorter sleep, a slow clock might not advance, and this loop would
             // spin.
             kv::Clock::sleep(&self.drivers.machine.clock, due.max(Duration::from_micros(100))).await;
@@ -145,7 +152,7 @@ impl StoreHost {
     }
 
     /// Reports leaders and leases to the Raft invariant checker, and counts elections, hibernations and lease expiries.
-    fn observe(&self) {
+    fn report_leaders(&self) {
         let (world, raft_checker, store) = (&self.drivers.world, &self.drivers.raft_checker, self.handle.store());
         let now = self.drivers.machine.clock.now();
         raft_checker.stirs(store, world.now());
@@ -156,7 +163,7 @@ impl StoreHost {
             let lease = view.lease_until.filter(|_| leads).map(|until| self.drivers.machine.clock.true_time(until));
             rulings.push(raft_checker.lease(&view.region, store, world.now(), lease));
             let fell = {
-                let asleep = &mut self.busy.lock().asleep;
+                let asleep = &mut self.state.lock().hibernated_regions;
                 let was = if view.asleep { !asleep.insert(view.region.id) } else { asleep.remove(&view.region.id) };
                 view.asleep && !was
             };
@@ -165,7 +172,7 @@ impl StoreHost {
                 continue;
             }
             rulings.push(raft_checker.leads(view.region.id, view.term, store));
-            if self.busy.lock().led.insert(view.region.id, view.term) != Some(view.term) {
+            if self.state.lock().last_leader_terms.insert(view.region.id, view.term) != Some(view.term) {
                 world.count("elections", 1);
             }
             if !view.asleep && view.lease_until.is_some_and(|until| until <= now) {
@@ -175,7 +182,7 @@ impl StoreHost {
         rulings.into_iter().filter_map(Result::err).for_each(|reason| world.fail(reason));
     }
 
-    fn later(
+    fn schedule(
         self: &Arc<Self>,
         after: Duration,
         label: &'static str,
@@ -189,20 +196,20 @@ impl StoreHost {
     /// Schedules one iteration of the store loop after a short random delay, unless one is already due.
     fn wake(self: &Arc<Self>) {
         let after = {
-            let mut busy = self.busy.lock();
+            let mut busy = self.state.lock();
             if std::mem::replace(&mut busy.turn_is_due, true) {
                 return;
             }
             busy.rng.random_range(Duration::ZERO..WAKE_UP_MAX)
         };
-        self.later(after, "turn", 0, |host| host.turn());
+        self.schedule(after, "turn", 0, |host| host.run_loop_once());
     }
 
-    fn turn(self: &Arc<Self>) {
+    fn run_loop_once(self: &Arc<Self>) {
         let events = self.handle.take_events();
         let now = self.drivers.machine.clock.now();
         let mut effects: Effects = {
-            let mut busy = self.busy.lock();
+            let mut busy = self.state.lock();
             busy.turn_is_due = false;
             busy.core.turn(now, events)
         };
@@ -211,28 +218,28 @@ impl StoreHost {
             self.drivers.world.fail(format!("the log of {region} on {store} lacks entries that it has acknowledged"));
         }
         self.handle.answer(&mut effects);
-        self.set_alarm();
-        self.observe();
-        effects.log.iter().for_each(|write| self.show_writes(write));
+        self.schedule_append_flush();
+        self.report_leaders();
+        effects.log.iter().for_each(|write| self.check_log_write(write));
         for (store, messages) in std::mem::take(&mut effects.sends) {
             self.drivers.transport.send(store, messages);
         }
         {
-            let mut busy = self.busy.lock();
-            busy.writes.extend(effects.log);
-            busy.applies.extend(effects.apply);
+            let mut busy = self.state.lock();
+            busy.queued_writes.extend(effects.log);
+            busy.queued_applies.extend(effects.apply);
             for task in std::mem::take(&mut effects.snapshots) {
                 let taking = matches!(task, SnapshotTask::Take(_) | SnapshotTask::Refuse(_));
-                busy.snapshots[usize::from(taking)].tasks.push_back(task);
+                busy.snapshot_queues[usize::from(taking)].tasks.push_back(task);
             }
         }
-        self.write();
-        self.apply();
-        self.next_snapshot(0);
-        self.next_snapshot(1);
+        self.start_log_writes();
+        self.schedule_apply();
+        self.start_next_snapshot_task(0);
+        self.start_next_snapshot_task(1);
         if effects.maintenance {
             let time = self.drivers.machine.disk.sync_time();
-            self.later(time, "upkeep", 0, |host| {
+            self.schedule(time, "upkeep", 0, |host| {
                 host.drivers.machine.engine.sync().expect("memory does not fail");
                 host.drivers.machine.log.purge().expect("memory does not fail");
                 host.handle.complete(Event::MaintenanceDone);
@@ -242,28 +249,28 @@ impl StoreHost {
 
     /// A leader may hold back Raft appends to followers that are not needed for the quorum. This sets a timer that
     /// wakes the store when they are due, which may be before its next tick.
-    fn set_alarm(self: &Arc<Self>) {
+    fn schedule_append_flush(self: &Arc<Self>) {
         let due = {
-            let mut busy = self.busy.lock();
+            let mut busy = self.state.lock();
             let Some(due) = busy.core.holds_appends_until().filter(|_| !busy.has_alarm) else { return };
             busy.has_alarm = true;
             due
         };
-        self.later(due.since(self.drivers.machine.clock.now()), "alarm", 0, |host| {
-            host.busy.lock().has_alarm = false;
+        self.schedule(due.since(self.drivers.machine.clock.now()), "alarm", 0, |host| {
+            host.state.lock().has_alarm = false;
             host.wake();
         });
     }
 
     /// Starts all waiting log writes, unless a write is already in flight.
-    fn write(self: &Arc<Self>) {
+    fn start_log_writes(self: &Arc<Self>) {
         let writes = {
-            let mut busy = self.busy.lock();
-            if busy.writing || busy.writes.is_empty() {
+            let mut busy = self.state.lock();
+            if busy.writing || busy.queued_writes.is_empty() {
                 return;
             }
             busy.writing = true;
-            std::mem::take(&mut busy.writes)
+            std::mem::take(&mut busy.queued_writes)
         };
         if self.drivers.machine.disk.has_failed() {
             // The disk has failed, so this write never completes. The fault injector will crash the node.
@@ -275,49 +282,49 @@ impl StoreHost {
             self.drivers.machine.log.write(write.batch, false).expect("memory does not fail");
         }
         let time = if sync { self.drivers.machine.disk.sync_time() } else { Duration::from_micros(5) };
-        self.later(time, "log written", last, move |host| {
+        self.schedule(time, "log written", last, move |host| {
             if sync {
                 host.drivers.machine.log.sync().expect("memory does not fail");
             }
-            host.busy.lock().writing = false;
+            host.state.lock().writing = false;
             host.handle.complete(Event::LogWritten(last));
-            host.write();
+            host.start_log_writes();
         });
     }
 
     /// Schedules applying all queued Raft entries after a random delay, unless an apply round is already running.
-    fn apply(self: &Arc<Self>) {
+    fn schedule_apply(self: &Arc<Self>) {
         let after = {
-            let mut busy = self.busy.lock();
-            if busy.applying || busy.applies.is_empty() {
+            let mut busy = self.state.lock();
+            if busy.applying || busy.queued_applies.is_empty() {
                 return;
             }
             busy.applying = true;
             busy.rng.random_range(Duration::ZERO..APPLY_MAX)
         };
-        self.later(after, "apply", 0, |host| {
-            let tasks = std::mem::take(&mut host.busy.lock().applies);
+        self.schedule(after, "apply", 0, |host| {
+            let tasks = std::mem::take(&mut host.state.lock().queued_applies);
             for task in &tasks {
-                host.show_entries(task);
+                host.check_applied_entries(task);
             }
             let applied = host.applier.run(tasks).expect("what is committed applies");
-            if applied.iter().any(merges) {
+            if applied.iter().any(includes_merge) {
                 host.drivers.raft_checker.merged(host.handle.store());
             }
             for marked in host.applier.take_marked() {
                 host.handle.keep_verified(marked.hash());
             }
-            host.busy.lock().applying = false;
+            host.state.lock().applying = false;
             host.handle.complete(Event::Applied(applied));
-            host.apply();
+            host.schedule_apply();
         });
     }
 
     /// Begins the next queued task of one of the store's simulated Raft snapshot threads.
-    fn next_snapshot(self: &Arc<Self>, thread: usize) {
+    fn start_next_snapshot_task(self: &Arc<Self>, thread: usize) {
         let (task, after) = {
-            let mut busy = self.busy.lock();
-            let work = &mut busy.snapshots[thread];
+            let mut busy = self.state.lock();
+            let work = &mut busy.snapshot_queues[thread];
             if work.busy {
                 return;
             }
@@ -325,40 +332,40 @@ impl StoreHost {
             work.busy = true;
             (task, busy.rng.random_range(Duration::ZERO..MAKE_MAX))
         };
-        self.later(after, "snapshot task", thread as u64, move |host| match host.snapshots.start(task) {
+        self.schedule(after, "snapshot task", thread as u64, move |host| match host.snapshots.start(task) {
             Some(taking) => {
                 host.drivers.raft_checker.takes_snapshot(host.handle.store());
-                host.take_snapshot(thread, taking);
+                host.install_snapshot(thread, taking);
             }
-            None => host.snapshot_task_done(thread),
+            None => host.finish_snapshot_task(thread),
         });
     }
 
     /// Installs a received Raft snapshot step by step. Each step takes as long as a disk sync, and the node may crash
     /// between any two.
-    fn take_snapshot(self: &Arc<Self>, thread: usize, mut taking: SnapshotInstaller) {
+    fn install_snapshot(self: &Arc<Self>, thread: usize, mut taking: SnapshotInstaller) {
         let time = self.drivers.machine.disk.sync_time();
-        self.later(time, "snapshot step", taking.region().0, move |host| {
+        self.schedule(time, "snapshot step", taking.region().0, move |host| {
             match taking.step().expect("memory does not fail") {
-                false => host.take_snapshot(thread, taking),
+                false => host.install_snapshot(thread, taking),
                 true => {
                     host.drivers.world.count("snapshots", 1);
                     host.snapshots.taken(&taking);
-                    host.snapshot_task_done(thread);
+                    host.finish_snapshot_task(thread);
                 }
             }
         });
     }
 
-    fn snapshot_task_done(self: &Arc<Self>, thread: usize) {
-        self.busy.lock().snapshots[thread].busy = false;
-        self.next_snapshot(thread);
+    fn finish_snapshot_task(self: &Arc<Self>, thread: usize) {
+        self.state.lock().snapshot_queues[thread].busy = false;
+        self.start_next_snapshot_task(thread);
     }
 
     /// Checks a write to the Raft log, and fails the run on a violation. The write must not recreate an existing log.
     /// Each membership change in it must also pass the Raft invariant checker.
-    fn show_writes(&self, write: &LogWrite) {
-        let silence = self.silence;
+    fn check_log_write(&self, write: &LogWrite) {
+        let silence = self.failure_detection_time;
         let (world, raft_checker) = (&self.drivers.world, &self.drivers.raft_checker);
         for (region, change) in &write.batch.regions {
             let begins = change.removed && change.truncated.is_some();
@@ -380,7 +387,7 @@ impl StoreHost {
         }
     }
 
-    fn show_entries(&self, task: &ApplyTask) {
+    fn check_applied_entries(&self, task: &ApplyTask) {
         let ApplyWork::Entries(entries) = &task.work else { return };
         for entry in entries {
             let (index, term) = (LogIndex(entry.index), Term(entry.term));
@@ -402,7 +409,7 @@ impl StoreHost {
 }
 
 /// Returns whether the applied Raft entries include a completed region merge.
-fn merges(applied: &ApplyResult) -> bool {
+fn includes_merge(applied: &ApplyResult) -> bool {
     let ApplyResult::Entries { outcomes, .. } = applied else { return false };
     let absorbs =
         |change: &RegionChange| matches!(change, RegionChange::Merge { step: MergeStep::Absorbed { .. }, .. });

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The receiver's side of a snapshot transfer in progress. It is valid only until the receiving node restarts.
-type Slot = Arc<Mutex<Option<SnapshotReceiver>>>;
+type ReceiverSlot = Arc<Mutex<Option<SnapshotReceiver>>>;
 
 /// One snapshot transfer.
 pub struct Transfer {
@@ -36,21 +36,21 @@ impl Transfer {
     ) {
         let Some(owner) = self.world.owner(self.from) else { return };
         self.world.clone().spawn(owner, async move {
-            let outcome = self.carry(&mut snapshot, begin).await;
+            let outcome = self.send_blocks(&mut snapshot, begin).await;
             let event = if outcome.is_ok() { "snapshots sent" } else { "snapshot transfers broken" };
             self.world.count(event, 1);
             snapshot.finish(outcome);
         });
     }
 
-    async fn carry(
+    async fn send_blocks(
         &self,
         snapshot: &mut OutgoingSnapshot,
         begin: impl FnOnce() -> Result<SnapshotReceiver, String> + Send + 'static,
     ) -> Result<(), String> {
-        let slot = Slot::default();
+        let slot = ReceiverSlot::default();
         let receiving = slot.clone();
-        self.call("snapshot begins", move || {
+        self.call_receiver("snapshot begins", move || {
             *receiving.lock() = Some(begin()?);
             Ok(())
         })
@@ -58,16 +58,19 @@ impl Transfer {
         while let Some(mut block) = snapshot.next_block().map_err(|e| e.to_string())? {
             if self.network.bends() {
                 self.world.count("snapshot blocks bent", 1);
-                bend(&mut block);
+                corrupt_block(&mut block);
             }
             let receiving = slot.clone();
-            self.call("snapshot block", move || in_slot(&receiving, |receiving| receiving.block(&block))).await?;
+            self.call_receiver("snapshot block", move || {
+                with_receiver(&receiving, |receiving| receiving.block(&block))
+            })
+            .await?;
         }
-        self.call("snapshot ends", move || slot.lock().take().ok_or("it was broken off")?.finish()).await
+        self.call_receiver("snapshot ends", move || slot.lock().take().ok_or("it was broken off")?.finish()).await
     }
 
     /// Runs `work` on the node that receives the snapshot, as a simulated RPC that may fail.
-    async fn call(
+    async fn call_receiver(
         &self,
         label: &'static str,
         work: impl FnOnce() -> Result<(), String> + Send + 'static,
@@ -80,7 +83,10 @@ impl Transfer {
     }
 }
 
-fn in_slot(slot: &Slot, work: impl FnOnce(&mut SnapshotReceiver) -> Result<(), String>) -> Result<(), String> {
+fn with_receiver(
+    slot: &ReceiverSlot,
+    work: impl FnOnce(&mut SnapshotReceiver) -> Result<(), String>,
+) -> Result<(), String> {
     let mut receiving = slot.lock();
     let result = work(receiving.as_mut().ok_or("it was broken off")?);
     if result.is_err() {
@@ -90,7 +96,7 @@ fn in_slot(slot: &Slot, work: impl FnOnce(&mut SnapshotReceiver) -> Result<(), S
     result
 }
 
-fn bend(block: &mut SnapshotBlock) {
+fn corrupt_block(block: &mut SnapshotBlock) {
     let mut data = block.data.to_vec();
     if let Some(last) = data.last_mut() {
         *last ^= 1;

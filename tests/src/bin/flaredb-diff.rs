@@ -113,7 +113,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
             }
             "--statements" => statements = Some(number(value()?)?),
             "--seed" => parsed.settings.seeds = number(value()?)?..u64::MAX,
-            "--seeds" => parsed.settings.seeds = range(&value()?)?,
+            "--seeds" => parsed.settings.seeds = parse_range(&value()?)?,
             "--position" => parsed.settings.position = Some(number(value()?)?),
             "--workers" => parsed.workers = number(value()?)?.max(1) as usize,
             "--replay" => parsed.replay = Some(value()?),
@@ -139,7 +139,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
     Ok(parsed)
 }
 
-fn range(text: &str) -> Result<Range<u64>, String> {
+fn parse_range(text: &str) -> Result<Range<u64>, String> {
     let numbers = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     numbers.ok_or(format!("--seeds: not A..B: {text}"))
 }

@@ -128,11 +128,16 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
         }),
         (Answer::Refused(state, message), _) => Some(Class::Taken(format!("{state} {}", outline(message)))),
         (Answer::Rows(header, theirs), Answer::Rows(other_header, ours)) => {
-            let (theirs, ours) = (sorted(theirs, ordered), sorted(ours, ordered));
+            let (theirs, ours) = (sort_unless_ordered(theirs, ordered), sort_unless_ordered(ours, ordered));
             match theirs == ours {
                 true => (header != other_header).then_some(Class::Header),
-                false if close(&theirs, &ours) => Some(Class::Digits),
-                false if close(&sorted(&trimmed(&theirs), ordered), &sorted(&trimmed(&ours), ordered)) => {
+                false if are_rows_close(&theirs, &ours) => Some(Class::Digits),
+                false
+                    if are_rows_close(
+                        &sort_unless_ordered(&trim_trailing_spaces(&theirs), ordered),
+                        &sort_unless_ordered(&trim_trailing_spaces(&ours), ordered),
+                    ) =>
+                {
                     Some(Class::Blanks)
                 }
                 false => Some(Class::Wrong),
@@ -142,11 +147,11 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
     }
 }
 
-fn sorted(rows: &[Vec<Option<String>>], ordered: bool) -> Vec<Vec<Option<String>>> {
+fn sort_unless_ordered(rows: &[Vec<Option<String>>], ordered: bool) -> Vec<Vec<Option<String>>> {
     let mut rows = rows.to_vec();
     if !ordered {
         // Sort numbers by value, so that 0.1 and 0.10 are equal and the other columns decide the order.
-        let cells = |(a, b): (&Option<String>, &Option<String>)| match (number(a), number(b)) {
+        let cells = |(a, b): (&Option<String>, &Option<String>)| match (parse_number(a), parse_number(b)) {
             (Some(x), Some(y)) => x.total_cmp(&y),
             (None, None) => a.cmp(b),
             (x, y) => x.is_some().cmp(&y.is_some()),
@@ -156,18 +161,18 @@ fn sorted(rows: &[Vec<Option<String>>], ordered: bool) -> Vec<Vec<Option<String>
     rows
 }
 
-fn trimmed(rows: &[Vec<Option<String>>]) -> Vec<Vec<Option<String>>> {
+fn trim_trailing_spaces(rows: &[Vec<Option<String>>]) -> Vec<Vec<Option<String>>> {
     let cell = |cell: &Option<String>| cell.as_ref().map(|text| text.trim_end_matches(' ').to_owned());
     rows.iter().map(|row| row.iter().map(cell).collect()).collect()
 }
 
 /// Parses a cell as a number. Returns `None` for NaN, which is unordered and so is compared as text.
-fn number(cell: &Option<String>) -> Option<f64> {
+fn parse_number(cell: &Option<String>) -> Option<f64> {
     cell.as_ref().and_then(|text| text.parse::<f64>().ok()).filter(|number| !number.is_nan())
 }
 
-fn close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) -> bool {
-    let same = |a: &Option<String>, b: &Option<String>| match (number(a), number(b)) {
+fn are_rows_close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) -> bool {
+    let same = |a: &Option<String>, b: &Option<String>| match (parse_number(a), parse_number(b)) {
         (Some(x), Some(y)) => a == b || (x - y).abs() <= CLOSE * x.abs().max(y.abs()),
         _ => a == b,
     };

@@ -32,7 +32,7 @@ impl StatementGenerator<'_> {
             0..7 => self.scalar_call(),
             7 => self.aggregate_call(),
             8 => self.window_call(),
-            _ => self.set_call(),
+            _ => self.set_returning_call(),
         }
     }
 
@@ -46,10 +46,10 @@ impl StatementGenerator<'_> {
             false => self.pick(&fitting),
         };
         let call = self.apply(rule, kind, scope, 0);
-        Name { tree: self.over(call, scope, order), kind: rule.gives.unwrap_or(kind), aggregate: true }
+        Name { tree: self.add_over_clause(call, scope, order), kind: rule.gives.unwrap_or(kind), aggregate: true }
     }
 
-    fn over(&mut self, call: Tree, scope: &Scope, order: &str) -> Tree {
+    fn add_over_clause(&mut self, call: Tree, scope: &Scope, order: &str) -> Tree {
         let partition = self.once_in(2).then(|| {
             let keys: Scope = scope.iter().filter(|name| name.kind.has_order()).cloned().collect();
             Tree::form(Sort::Part, "PARTITION BY {} ", [self.pick(&keys).tree])
@@ -65,7 +65,7 @@ impl StatementGenerator<'_> {
         if self.once_in(5) {
             return Tree::form(Sort::Query, "SELECT {}", [self.apply(rule, kind, &Scope::new(), 0)]);
         }
-        let (rows, scope) = self.rows_for(rule, kind);
+        let (rows, scope) = self.argument_rows(rule, kind);
         let call = self.apply(rule, kind, &scope, 0);
         Tree::form(Sort::Query, "SELECT n, {} FROM {} ORDER BY n", [call, rows])
     }
@@ -73,7 +73,7 @@ impl StatementGenerator<'_> {
     fn aggregate_call(&mut self) -> Tree {
         let rule = &grammar::aggregates()[self.below(grammar::aggregates().len())];
         let kind = rule.gives.unwrap_or_else(|| self.pick(&KINDS));
-        let (rows, scope) = self.rows_for(rule, kind);
+        let (rows, scope) = self.argument_rows(rule, kind);
         let call = self.apply(rule, kind, &scope, 0);
         // Some aggregates depend on the order of their input.
         let (name, arguments) = rule.template.split_once('(').expect("a call");
@@ -93,15 +93,15 @@ impl StatementGenerator<'_> {
         let rules = if self.once_in(2) { grammar::aggregates() } else { grammar::windows() };
         let rule = &rules[self.below(rules.len())];
         let kind = rule.gives.unwrap_or_else(|| self.pick(&KINDS));
-        let (rows, scope) = self.rows_for(rule, kind);
+        let (rows, scope) = self.argument_rows(rule, kind);
         let call = self.apply(rule, kind, &scope, 0);
-        let call = self.over(call, &scope, "n");
+        let call = self.add_over_clause(call, &scope, "n");
         Tree::form(Sort::Query, "SELECT n, {} FROM {} ORDER BY n", [call, rows])
     }
 
-    fn set_call(&mut self) -> Tree {
+    fn set_returning_call(&mut self) -> Tree {
         let rule = &grammar::sets()[self.below(grammar::sets().len())];
-        let (rows, scope) = self.rows_for(rule, Kind::Text);
+        let (rows, scope) = self.argument_rows(rule, Kind::Text);
         let call = self.apply(rule, Kind::Text, &scope, 0);
         let template = self.pick(&[
             "SELECT n, s FROM {}, {} WITH ORDINALITY AS s ORDER BY n, s.ordinality",
@@ -114,7 +114,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates a VALUES list with a row number `n` and one column for each argument type of `rule`.
-    fn rows_for(&mut self, rule: &Rule, kind: Kind) -> (Tree, Scope) {
+    fn argument_rows(&mut self, rule: &Rule, kind: Kind) -> (Tree, Scope) {
         let mut kinds: Vec<Kind> = rule.holes.iter().filter_map(|hole| hole_kind(*hole, kind)).collect();
         if rule.holes.iter().any(|hole| matches!(hole, Hole::Any | Hole::Other)) && rule.gives.is_some() {
             kinds.push(self.pick(&KINDS));
@@ -123,7 +123,7 @@ impl StatementGenerator<'_> {
         let rows: Vec<Tree> = (1..=count)
             .map(|number| {
                 let template = format!("({number}{})", ", {}".repeat(kinds.len()));
-                let values: Vec<Tree> = kinds.iter().map(|&kind| self.typed(kind)).collect();
+                let values: Vec<Tree> = kinds.iter().map(|&kind| self.typed_literal(kind)).collect();
                 Tree::form(Sort::Part, &template, values)
             })
             .collect();
@@ -136,7 +136,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates a literal with a cast, or a typed NULL.
-    fn typed(&mut self, kind: Kind) -> Tree {
+    fn typed_literal(&mut self, kind: Kind) -> Tree {
         if self.once_in(8) {
             return Tree::text(Sort::Value, format!("NULL::{kind}"));
         }

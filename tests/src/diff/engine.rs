@@ -21,22 +21,22 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A connection to one of the two servers that are compared, PostgreSQL or FlareDB.
 pub struct Engine {
-    connection: String,
+    connection_string: String,
     client: Client,
     /// The output of the last COPY … TO, used as input for the next COPY … FROM.
-    copied: Vec<u8>,
+    copy_output: Vec<u8>,
 }
 
 impl Engine {
     /// Connects; `connection` is a driver's connection string.
     pub async fn connect(connection: String) -> Result<Engine> {
         let client = connect(&connection).await?;
-        Ok(Engine { connection, client, copied: Vec::new() })
+        Ok(Engine { connection_string: connection, client, copy_output: Vec::new() })
     }
 
     /// Runs statements that must succeed.
     pub async fn execute(&mut self, script: &str) -> Result<()> {
-        self.client.batch_execute(script).await.with_context(|| format!("on {}:\n{script}", self.connection))
+        self.client.batch_execute(script).await.with_context(|| format!("on {}:\n{script}", self.connection_string))
     }
 
     /// Runs the lines of a script, and returns one answer for each. If the connection is lost, reconnects and skips the
@@ -47,9 +47,9 @@ impl Engine {
         for line in lines {
             let attempt = async {
                 match &line.bound {
-                    None if line.sql.starts_with("COPY ") => self.copy(&line.sql).await,
-                    None => self.simple(&line.sql).await,
-                    Some(bound) => self.extended(&line.sql, bound, encoder, &mut prepared).await,
+                    None if line.sql.starts_with("COPY ") => self.run_copy(&line.sql).await,
+                    None => self.run_simple(&line.sql).await,
+                    Some(bound) => self.run_extended(&line.sql, bound, encoder, &mut prepared).await,
                 }
             };
             let answer = timeout(PATIENCE, attempt).await;
@@ -57,7 +57,8 @@ impl Engine {
             let lost = matches!(answer, Answer::Lost(_));
             answers.push(answer);
             if lost {
-                self.client = wait::until("the server takes connections", PATIENCE, || connect(&self.connection)).await;
+                self.client =
+                    wait::until("the server takes connections", PATIENCE, || connect(&self.connection_string)).await;
                 break;
             }
         }
@@ -65,10 +66,10 @@ impl Engine {
     }
 
     /// Runs `sql` with the simple protocol and returns the last statement's answer.
-    async fn simple(&self, sql: &str) -> Answer {
+    async fn run_simple(&self, sql: &str) -> Answer {
         let messages = match self.client.simple_query(sql).await {
             Ok(messages) => messages,
-            Err(error) => return refused(&error),
+            Err(error) => return error_answer(&error),
         };
         let mut answer = Answer::Done(0);
         for message in messages {
@@ -87,27 +88,27 @@ impl Engine {
     }
 
     /// Runs a COPY. The answer to COPY … TO is its text lines or, in binary format, each field in hexadecimal.
-    async fn copy(&mut self, sql: &str) -> Answer {
+    async fn run_copy(&mut self, sql: &str) -> Answer {
         let run = async {
             if sql.contains(" FROM STDIN") {
                 let mut sink = pin!(self.client.copy_in::<_, Bytes>(sql).await?);
-                sink.send(self.copied.clone().into()).await?;
+                sink.send(self.copy_output.clone().into()).await?;
                 return Ok(Answer::Done(sink.finish().await?));
             }
             let parts: Vec<Bytes> = self.client.copy_out(sql).await?.try_collect().await?;
-            self.copied = parts.concat();
+            self.copy_output = parts.concat();
             let rows = match sql.contains("binary") {
-                true => tuples(&self.copied),
+                true => parse_binary_copy(&self.copy_output),
                 false => {
-                    String::from_utf8_lossy(&self.copied).lines().map(|line| vec![Some(line.to_owned())]).collect()
+                    String::from_utf8_lossy(&self.copy_output).lines().map(|line| vec![Some(line.to_owned())]).collect()
                 }
             };
             Ok(Answer::Rows(vec![], rows))
         };
-        run.await.unwrap_or_else(|error| refused(&error))
+        run.await.unwrap_or_else(|error| error_answer(&error))
     }
 
-    async fn extended(
+    async fn run_extended(
         &self,
         sql: &str,
         bound: &BoundParameters,
@@ -119,7 +120,7 @@ impl Engine {
             let types: Vec<Type> = declared.map_while(Kind::wire_type).collect();
             match self.client.prepare_typed(sql, &types).await {
                 Ok(statement) => prepared.insert(sql.to_owned(), statement),
-                Err(error) => return refused(&error),
+                Err(error) => return error_answer(&error),
             };
         }
         let statement = &prepared[sql];
@@ -141,12 +142,12 @@ impl Engine {
                 columns => Answer::Rows(columns.iter().map(|column| column.type_().name().to_owned()).collect(), rows),
             })
         };
-        fetched.await.unwrap_or_else(|error| refused(&error))
+        fetched.await.unwrap_or_else(|error| error_answer(&error))
     }
 }
 
 /// Parses binary COPY data: a header, then rows that each have a field count and length-prefixed fields.
-fn tuples(mut bytes: &[u8]) -> Vec<Vec<Option<String>>> {
+fn parse_binary_copy(mut bytes: &[u8]) -> Vec<Vec<Option<String>>> {
     const HEADER: usize = 19;
     bytes.advance(HEADER);
     let mut rows = Vec::new();
@@ -160,7 +161,7 @@ fn tuples(mut bytes: &[u8]) -> Vec<Vec<Option<String>>> {
     rows
 }
 
-fn refused(error: &tokio_postgres::Error) -> Answer {
+fn error_answer(error: &tokio_postgres::Error) -> Answer {
     match error.as_db_error() {
         Some(error) => Answer::Refused(error.code().code().to_owned(), error.message().to_owned()),
         None => {

@@ -44,9 +44,9 @@ const MAX_LIST: usize = 4;
 
 /// The random choices made once for each use of a grammar rule, so that its placeholders agree: the types for `{any}`
 /// and `{other}`, and the column for `{column}`.
-struct Shared {
-    any: Kind,
-    other: Kind,
+struct RuleBindings {
+    any_kind: Kind,
+    other_kind: Kind,
     column: Tree,
 }
 
@@ -98,11 +98,11 @@ impl StatementGenerator<'_> {
             let sides = [self.leaf(any, scope), self.leaf(any, scope)];
             return Tree::form(Sort::Value, &format!("{{}} {operator} {{}}"), sides);
         }
-        let rule = self.rule(kind);
+        let rule = self.pick_rule(kind);
         self.apply(rule, kind, scope, depth - 1)
     }
 
-    fn rule(&mut self, kind: Kind) -> &'static Rule {
+    fn pick_rule(&mut self, kind: Kind) -> &'static Rule {
         let fits = |rule: &&Rule| rule.gives.is_none_or(|gives| gives == kind);
         let total: u32 = grammar::expressions().iter().filter(fits).map(|rule| rule.weight).sum();
         let mut left = self.rng.random_range(0..total);
@@ -130,37 +130,37 @@ impl StatementGenerator<'_> {
         };
         let other = self.ordered_kind(scope);
         let column = self.column(any, scope).unwrap_or_else(|| self.literal(any));
-        let shared = Shared { any, other, column };
-        let holes: Vec<Tree> = rule.holes.iter().map(|&hole| self.fill(hole, &shared, scope, depth)).collect();
+        let shared = RuleBindings { any_kind: any, other_kind: other, column };
+        let holes: Vec<Tree> = rule.holes.iter().map(|&hole| self.fill_hole(hole, &shared, scope, depth)).collect();
         Tree::form(Sort::Value, &rule.template, holes)
     }
 
-    fn fill(&mut self, hole: Hole, shared: &Shared, scope: &Scope, depth: usize) -> Tree {
+    fn fill_hole(&mut self, hole: Hole, shared: &RuleBindings, scope: &Scope, depth: usize) -> Tree {
         match hole {
             Hole::Kind(kind) => self.value(kind, scope, depth),
-            Hole::Any => self.operand(shared.any, scope, depth),
-            Hole::Other => self.operand(shared.other, scope, depth),
+            Hole::Any => self.operand(shared.any_kind, scope, depth),
+            Hole::Other => self.operand(shared.other_kind, scope, depth),
             Hole::Number => {
                 let kind = self.pick(&NUMBERS);
                 self.value(kind, scope, depth)
             }
             Hole::Column => shared.column.clone(),
-            Hole::Literal => self.literal(shared.any),
+            Hole::Literal => self.literal(shared.any_kind),
             Hole::List => {
                 let count = 1 + self.below(MAX_LIST);
-                let items: Vec<Tree> = (0..count).map(|_| self.item(shared.any, scope, depth)).collect();
+                let items: Vec<Tree> = (0..count).map(|_| self.list_item(shared.any_kind, scope, depth)).collect();
                 Tree::list(", ", 1, items)
             }
             Hole::Operator => {
                 let operator = self.pick(&OPERATORS);
                 Tree::text(Sort::Part, operator)
             }
-            Hole::Pattern => self.text_of(&PATTERNS),
-            Hole::Regex => self.text_of(&REGEXES),
+            Hole::Pattern => self.text_literal_from(&PATTERNS),
+            Hole::Regex => self.text_literal_from(&REGEXES),
             Hole::Small => self.number_of(&["1", "2", "3"]),
-            Hole::Query => self.query(&[shared.any], scope, depth),
-            Hole::Pair => self.query(&[shared.any, shared.other], scope, depth),
-            Hole::Scalar => self.scalar_query(shared.any, scope, depth),
+            Hole::Query => self.query(&[shared.any_kind], scope, depth),
+            Hole::Pair => self.query(&[shared.any_kind, shared.other_kind], scope, depth),
+            Hole::Scalar => self.scalar_query(shared.any_kind, scope, depth),
             Hole::Rows => {
                 let kind = self.kind(scope);
                 self.query(&[kind], scope, depth)
@@ -178,7 +178,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates a list item: usually a literal, sometimes NULL or an expression.
-    fn item(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
+    fn list_item(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         match self.below(10) {
             0 => Tree::text(Sort::Value, "NULL"),
             1 => self.value(kind, scope, depth),
@@ -222,7 +222,7 @@ impl StatementGenerator<'_> {
         Tree::literal(literal)
     }
 
-    fn text_of(&mut self, pool: &[&str]) -> Tree {
+    fn text_literal_from(&mut self, pool: &[&str]) -> Tree {
         let values = [self.pick(pool), self.pick(pool)].map(|value| Some(value.to_owned()));
         Tree::literal(Literal { kind: Kind::Text, look: LiteralStyle::Quoted, values })
     }

@@ -60,43 +60,43 @@ pub struct Rule {
 
 /// Returns the rules of `expressions.txt`: the building blocks of conditions.
 pub fn expressions() -> &'static [Rule] {
-    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("expressions.txt")));
+    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| parse_rules(include_str!("expressions.txt")));
     &RULES
 }
 
 /// Returns the rules of `functions.txt`: functions, operators and casts.
 pub fn functions() -> &'static [Rule] {
-    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("functions.txt")));
+    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| parse_rules(include_str!("functions.txt")));
     &RULES
 }
 
 /// Returns the rules of `aggregates.txt`.
 pub fn aggregates() -> &'static [Rule] {
-    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("aggregates.txt")));
+    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| parse_rules(include_str!("aggregates.txt")));
     &RULES
 }
 
 /// Returns the rules of `windows.txt`: functions that need OVER.
 pub fn windows() -> &'static [Rule] {
-    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("windows.txt")));
+    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| parse_rules(include_str!("windows.txt")));
     &RULES
 }
 
 /// Returns the rules of `sets.txt`: set-returning functions.
 pub fn sets() -> &'static [Rule] {
-    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("sets.txt")));
+    static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| parse_rules(include_str!("sets.txt")));
     &RULES
 }
 
-fn rules(text: &str) -> Vec<Rule> {
-    text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(rule).collect()
+fn parse_rules(text: &str) -> Vec<Rule> {
+    text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(parse_rule).collect()
 }
 
-fn kind(name: &str) -> Option<Kind> {
+fn parse_kind(name: &str) -> Option<Kind> {
     KINDS.into_iter().find(|kind| kind.name() == name)
 }
 
-fn rule(line: &str) -> Rule {
+fn parse_rule(line: &str) -> Rule {
     let (gives, rest) = line.split_once(' ').expect("a result");
     let (weight, text) = rest.split_once(' ').expect("a weight");
     let mut template = String::new();
@@ -105,15 +105,15 @@ fn rule(line: &str) -> Rule {
     template.push_str(pieces.next().unwrap_or_default());
     for piece in pieces {
         let (name, behind) = piece.split_once('}').expect("a hole ends");
-        holes.push(hole(name));
+        holes.push(parse_hole(name));
         template.push_str("{}");
         template.push_str(behind);
     }
-    assert!(gives == "any" || kind(gives).is_some(), "{line}");
-    Rule { gives: kind(gives), weight: weight.parse().expect("a weight is a number"), template, holes }
+    assert!(gives == "any" || parse_kind(gives).is_some(), "{line}");
+    Rule { gives: parse_kind(gives), weight: weight.parse().expect("a weight is a number"), template, holes }
 }
 
-fn hole(name: &str) -> Hole {
+fn parse_hole(name: &str) -> Hole {
     match name {
         "any" => Hole::Any,
         "other" => Hole::Other,
@@ -129,7 +129,7 @@ fn hole(name: &str) -> Hole {
         "pair" => Hole::Pair,
         "scalar" => Hole::Scalar,
         "rows" => Hole::Rows,
-        name => Hole::Kind(kind(name).unwrap_or_else(|| panic!("no hole is called {name}"))),
+        name => Hole::Kind(parse_kind(name).unwrap_or_else(|| panic!("no hole is called {name}"))),
     }
 }
 

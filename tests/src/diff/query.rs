@@ -14,15 +14,15 @@ struct Relation {
     alias: String,
     columns: Vec<(String, Kind)>,
     /// Whether the column `id` is unique among the relation's rows.
-    keyed: bool,
+    has_unique_id: bool,
 }
 
 /// A generated FROM clause and the columns it provides.
-struct Source {
+struct FromClause {
     tree: Tree,
     relations: Vec<Relation>,
     /// For each unqualified column name: the number of columns in scope that it could refer to, and their type.
-    bare: BTreeMap<String, (usize, Kind)>,
+    unqualified_columns: BTreeMap<String, (usize, Kind)>,
 }
 
 /// The join types that take a condition. For FULL JOIN, the condition must be an equality.
@@ -51,7 +51,7 @@ impl StatementGenerator<'_> {
     pub fn query(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         match self.below(if depth == 0 { 10 } else { 16 }) {
             0..9 => self.select(kinds, outer, depth),
-            9 => self.grouped(kinds, outer, depth),
+            9 => self.grouped_query(kinds, outer, depth),
             10..12 => {
                 let operation = self.pick(&SETS);
                 let sides = [self.select(kinds, outer, depth - 1), self.select(kinds, outer, depth - 1)];
@@ -61,22 +61,22 @@ impl StatementGenerator<'_> {
                 };
                 Tree::form(Sort::Query, &template, sides)
             }
-            12 => self.with(kinds, outer, depth),
+            12 => self.with_query(kinds, outer, depth),
             13 => {
                 let rows: Vec<Tree> = (0..3).map(|_| self.row(kinds)).collect();
                 Tree::form(Sort::Query, "VALUES {}", [Tree::list(", ", 1, rows)])
             }
-            _ => self.grouped(kinds, outer, depth),
+            _ => self.grouped_query(kinds, outer, depth),
         }
     }
 
     /// Generates a query with one column and at most one row.
     pub fn scalar_query(&mut self, kind: Kind, outer: &Scope, depth: usize) -> Tree {
-        let source = self.source(outer, 1, depth);
+        let source = self.build_from_clause(outer, 1, depth);
         let scope = source.scope(outer);
         let condition = self.filter(&scope, depth);
         let aggregate = (kind.has_extremes() && self.once_in(2)).then(|| self.pick(&["min({})", "max({})"]));
-        match (aggregate, source.order()) {
+        match (aggregate, source.unique_order()) {
             (Some(aggregate), _) => {
                 let item = Tree::form(Sort::Value, aggregate, [self.value(kind, &scope, depth.min(1))]);
                 Tree::form(Sort::Query, "SELECT {} FROM {}{}", [item, source.tree, condition])
@@ -109,15 +109,15 @@ impl StatementGenerator<'_> {
 
     fn select(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         let most = 1 + self.below(3);
-        let source = self.source(outer, most, depth);
+        let source = self.build_from_clause(outer, most, depth);
         let scope = source.scope(outer);
         let distinct = self.once_in(8).then(|| Tree::text(Sort::Part, "DISTINCT "));
-        let order = match (&distinct, source.order()) {
-            (None, Some(order)) if self.once_in(2) => Some(self.order(order)),
+        let order = match (&distinct, source.unique_order()) {
+            (None, Some(order)) if self.once_in(2) => Some(self.order_by_clause(order)),
             _ => None,
         };
         let mut seen = scope.clone();
-        if let Some(order) = source.order()
+        if let Some(order) = source.unique_order()
             && self.once_in(6)
         {
             seen.extend(kinds.iter().map(|&kind| self.window(kind, &scope, &order)));
@@ -132,7 +132,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates an ORDER BY clause, sometimes with LIMIT and OFFSET. The column list `order` must leave no ties.
-    fn order(&mut self, order: String) -> Tree {
+    fn order_by_clause(&mut self, order: String) -> Tree {
         let limit = self.once_in(3).then(|| {
             let rows = self.number_of(&["1", "2", "3"]);
             Tree::form(Sort::Part, " LIMIT {}", [rows])
@@ -147,8 +147,8 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates an aggregate query that groups by up to two columns.
-    fn grouped(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
-        let source = self.source(outer, 2, depth);
+    fn grouped_query(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
+        let source = self.build_from_clause(outer, 2, depth);
         let scope = source.scope(outer);
         let own_scope = source.scope(&Scope::new());
         let count = self.below(3);
@@ -158,7 +158,7 @@ impl StatementGenerator<'_> {
         for _ in 0..4 {
             names.push(self.aggregate(&own_scope, depth));
         }
-        names.extend(kinds.iter().filter_map(|&kind| self.extreme(kind, &own_scope)));
+        names.extend(kinds.iter().filter_map(|&kind| self.min_or_max_call(kind, &own_scope)));
         let items: Vec<Tree> = kinds.iter().map(|&kind| self.value(kind, &names, depth.min(1))).collect();
         let condition = self.filter(&scope, depth);
         let group = (!keys.is_empty()).then(|| {
@@ -196,7 +196,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates a call of `min` or `max` over the type `kind`. Returns `None` if the type lacks these aggregates.
-    fn extreme(&mut self, kind: Kind, scope: &Scope) -> Option<Name> {
+    fn min_or_max_call(&mut self, kind: Kind, scope: &Scope) -> Option<Name> {
         if !kind.has_extremes() {
             return None;
         }
@@ -205,7 +205,7 @@ impl StatementGenerator<'_> {
         Some(Name { tree: Tree::form(Sort::Value, template, [argument]), kind, aggregate: true })
     }
 
-    fn with(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
+    fn with_query(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         self.relations += 1;
         let name = format!("w{}", self.relations);
         if kinds == [Kind::Int4] && self.once_in(3) {
@@ -234,7 +234,7 @@ impl StatementGenerator<'_> {
             let alias = format!("q{}", self.relations);
             let tree = Tree::form(Sort::Source, &format!("({{}}) AS {alias}(c1, c2)"), [inner]);
             let columns = vec![("c1".to_owned(), kinds[0]), ("c2".to_owned(), kinds[1])];
-            return (tree, Relation { alias, columns, keyed: false });
+            return (tree, Relation { alias, columns, has_unique_id: false });
         }
         let at = self.below(self.schema.tables.len());
         let table = &self.schema.tables[at];
@@ -244,13 +244,13 @@ impl StatementGenerator<'_> {
             number => (format!("{}{number}", table.name), format!("{} {}{number}", table.name, table.name)),
         };
         let columns = table.columns.iter().map(|column| (column.name.to_owned(), column.kind)).collect();
-        (Tree::text(Sort::Source, text), Relation { alias, columns, keyed: true })
+        (Tree::text(Sort::Source, text), Relation { alias, columns, has_unique_id: true })
     }
 
-    fn source(&mut self, outer: &Scope, most: usize, depth: usize) -> Source {
+    fn build_from_clause(&mut self, outer: &Scope, most: usize, depth: usize) -> FromClause {
         let (tree, relation) = self.relation(outer, depth);
         let bare = relation.columns.iter().map(|(name, kind)| (name.clone(), (1, *kind))).collect();
-        let mut source = Source { tree, relations: vec![relation], bare };
+        let mut source = FromClause { tree, relations: vec![relation], unqualified_columns: bare };
         for _ in 1..most {
             source = self.join(source, outer, depth);
         }
@@ -258,7 +258,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Joins a LATERAL subquery that can refer to the relations on its left.
-    fn lateral(&mut self, mut left: Source, depth: usize) -> Source {
+    fn join_lateral(&mut self, mut left: FromClause, depth: usize) -> FromClause {
         self.relations += 1;
         let scope = left.scope(&Scope::new());
         let kind = self.kind(&scope);
@@ -268,29 +268,30 @@ impl StatementGenerator<'_> {
             self.pick(&["JOIN LATERAL ({}) AS {alias}(c3) ON true", "LEFT JOIN LATERAL ({}) AS {alias}(c3) ON true"]);
         let template = format!("{{}} {}", join.replace("{alias}", &alias));
         left.tree = Tree::form(Sort::Source, &template, [left.tree, inner]);
-        left.relations.push(Relation { alias, columns: vec![("c3".to_owned(), kind)], keyed: false });
-        left.bare.entry("c3".to_owned()).or_insert((0, kind)).0 += 1;
+        left.relations.push(Relation { alias, columns: vec![("c3".to_owned(), kind)], has_unique_id: false });
+        left.unqualified_columns.entry("c3".to_owned()).or_insert((0, kind)).0 += 1;
         left
     }
 
-    fn join(&mut self, mut left: Source, outer: &Scope, depth: usize) -> Source {
+    fn join(&mut self, mut left: FromClause, outer: &Scope, depth: usize) -> FromClause {
         if depth > 1 && self.once_in(10) {
-            return self.lateral(left, depth);
+            return self.join_lateral(left, depth);
         }
         let (right, relation) = self.relation(outer, depth);
         let shared: Vec<String> = relation
             .columns
             .iter()
-            .filter(|(name, kind)| kind.has_order() && left.bare.get(name).is_some_and(|&(count, _)| count == 1))
+            .filter(|(name, kind)| {
+                kind.has_order() && left.unqualified_columns.get(name).is_some_and(|&(count, _)| count == 1)
+            })
             .map(|(name, _)| name.clone())
             .collect();
         let join = self.pick(&JOINS);
         let way = self.below(8);
         // NATURAL joins on all common columns, so each of them must be comparable and occur only once on the left.
-        let unclear = relation
-            .columns
-            .iter()
-            .any(|(name, kind)| left.bare.get(name).is_some_and(|&(count, _)| count > 1 || !kind.has_order()));
+        let unclear = relation.columns.iter().any(|(name, kind)| {
+            left.unqualified_columns.get(name).is_some_and(|&(count, _)| count > 1 || !kind.has_order())
+        });
         let merged = match way {
             0 if !unclear => shared,
             1..4 if !shared.is_empty() => {
@@ -301,7 +302,7 @@ impl StatementGenerator<'_> {
             _ => Vec::new(),
         };
         for (name, kind) in &relation.columns {
-            let count = left.bare.entry(name.clone()).or_insert((0, *kind));
+            let count = left.unqualified_columns.entry(name.clone()).or_insert((0, *kind));
             count.0 += usize::from(!merged.contains(name));
         }
         left.relations.push(relation);
@@ -315,7 +316,7 @@ impl StatementGenerator<'_> {
             _ => {
                 let scope = left.scope(&Scope::new());
                 let condition = match join {
-                    "FULL JOIN" => self.equality(&left),
+                    "FULL JOIN" => self.join_equality(&left),
                     _ => self.condition(&scope, depth.min(1)),
                 };
                 Tree::form(Sort::Source, &format!("{{}} {join} {{}} ON {{}}"), [left.tree, right, condition])
@@ -325,7 +326,7 @@ impl StatementGenerator<'_> {
     }
 
     /// Generates an equality between a column of the last relation and a column of an earlier one.
-    fn equality(&mut self, source: &Source) -> Tree {
+    fn join_equality(&mut self, source: &FromClause) -> Tree {
         let (last, before) = source.relations.split_last().expect("a join has two sides");
         let (name, kind) = self.pick(&last.columns);
         if !kind.has_order() {
@@ -344,7 +345,7 @@ impl StatementGenerator<'_> {
     }
 }
 
-impl Source {
+impl FromClause {
     /// Returns the columns that an expression over this FROM clause can refer to: its own, and those of outer queries.
     fn scope(&self, outer: &Scope) -> Scope {
         let name = |text: String, kind| Name { tree: Tree::text(Sort::Value, text), kind, aggregate: false };
@@ -354,7 +355,7 @@ impl Source {
                 scope.push(name(format!("{}.{column}", relation.alias), *kind));
             }
         }
-        for (column, &(_, kind)) in self.bare.iter().filter(|(_, (count, _))| *count == 1) {
+        for (column, &(_, kind)) in self.unqualified_columns.iter().filter(|(_, (count, _))| *count == 1) {
             scope.push(name(column.clone(), kind));
         }
         // From the outer query, take only qualified columns. An unqualified name could resolve to a column of the
@@ -365,8 +366,8 @@ impl Source {
     }
 
     /// Returns a column list that orders the rows uniquely, if every relation has a key.
-    fn order(&self) -> Option<String> {
-        let keyed = self.relations.iter().all(|relation| relation.keyed);
+    fn unique_order(&self) -> Option<String> {
+        let keyed = self.relations.iter().all(|relation| relation.has_unique_id);
         let columns: Vec<String> = self.relations.iter().map(|relation| format!("{}.id", relation.alias)).collect();
         keyed.then(|| columns.join(", "))
     }

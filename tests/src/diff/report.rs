@@ -15,10 +15,10 @@ pub struct Report {
     /// The test cases whose answer depends on the query plan: PostgreSQL agreed with FlareDB only when it was forced to
     /// use another plan.
     pub open: Vec<Origin>,
-    found: BTreeMap<(Class, String), Entry>,
+    findings: BTreeMap<(Class, String), Finding>,
 }
 
-struct Entry {
+struct Finding {
     count: u64,
     text: String,
 }
@@ -35,32 +35,36 @@ pub struct Origin {
 impl Report {
     /// Returns whether this kind of difference was found before, and if so counts the new occurrence.
     pub fn knows(&mut self, class: &Class, outline: &str) -> bool {
-        let entry = self.found.get_mut(&(class.clone(), outline.to_owned()));
+        let entry = self.findings.get_mut(&(class.clone(), outline.to_owned()));
         entry.map(|entry| entry.count += 1).is_some()
     }
 
     /// Returns how many distinct mismatches of the kind `class` have been found. Those whose statements look alike
     /// count once.
     pub fn kinds(&self, class: &Class) -> usize {
-        self.found.keys().filter(|(candidate, _)| candidate == class).count()
+        self.findings.keys().filter(|(candidate, _)| candidate == class).count()
     }
 
     /// Counts a mismatch between the servers. Mismatches with the same `class` and `outline` (the statement's general
     /// shape) share one report, which is the `text` of the first. Returns that report.
     pub fn add(&mut self, class: Class, outline: String, text: String) -> &str {
-        let entry = self.found.entry((class, outline)).or_insert(Entry { count: 0, text });
+        let entry = self.findings.entry((class, outline)).or_insert(Finding { count: 0, text });
         entry.count += 1;
         &entry.text
     }
 
     /// Returns the reports of those differences that make the run fail.
     pub fn failures(&self) -> Vec<&str> {
-        self.found.iter().filter(|((class, _), _)| class.is_failure()).map(|(_, entry)| entry.text.as_str()).collect()
+        self.findings
+            .iter()
+            .filter(|((class, _), _)| class.is_failure())
+            .map(|(_, entry)| entry.text.as_str())
+            .collect()
     }
 
     /// Returns the reports of the mismatches in which the two servers returned or changed different rows.
     pub fn wrong_rows(&self) -> Vec<&str> {
-        self.found
+        self.findings
             .iter()
             .filter(|((class, _), _)| *class == Class::Wrong)
             .map(|(_, entry)| entry.text.as_str())
@@ -76,7 +80,7 @@ impl Report {
                 .expect("a String takes everything");
         }
         let mut classes: BTreeMap<&Class, (u64, u64)> = BTreeMap::new();
-        for ((class, _), entry) in &self.found {
+        for ((class, _), entry) in &self.findings {
             let sums = classes.entry(class).or_default();
             *sums = (sums.0 + entry.count, sums.1 + 1);
         }
@@ -92,12 +96,13 @@ impl Report {
 pub fn show(class: &Class, schema: &Schema, judgement: &Judgement, origin: Origin) -> String {
     let (seed, position) = (origin.seed, origin.position);
     let script = format!("{}{judgement}", schema.script());
-    let types: String = OWN_TYPES.lines().filter(|line| uses(&script, line)).map(|line| format!("{line}\n")).collect();
+    let types: String =
+        OWN_TYPES.lines().filter(|line| uses_type(&script, line)).map(|line| format!("{line}\n")).collect();
     format!("-- {class}\n{types}{script}-- ./dev compat diff --seed {seed} --position {position}\n")
 }
 
 /// Returns whether `script` uses the type that `line` creates.
-fn uses(script: &str, line: &str) -> bool {
+fn uses_type(script: &str, line: &str) -> bool {
     let name = line.split(' ').nth(2);
     script.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| Some(word) == name)
 }

@@ -40,15 +40,15 @@ pub struct Settings {
 /// The state shared by the worker tasks of a differential test run.
 pub struct Work<'a> {
     settings: &'a Settings,
-    next: AtomicU64,
+    next_seed: AtomicU64,
     report: Mutex<Report>,
-    found: &'a (dyn Fn(&str) + Sync),
+    on_finding: &'a (dyn Fn(&str) + Sync),
 }
 
 impl<'a> Work<'a> {
     /// Creates the shared state. `found` is called with each new difference as soon as it is found.
     pub fn new(settings: &'a Settings, found: &'a (dyn Fn(&str) + Sync)) -> Work<'a> {
-        Work { settings, next: AtomicU64::new(settings.seeds.start), report: Mutex::default(), found }
+        Work { settings, next_seed: AtomicU64::new(settings.seeds.start), report: Mutex::default(), on_finding: found }
     }
 
     /// Returns the differences found.
@@ -60,11 +60,11 @@ impl<'a> Work<'a> {
     /// compared.
     pub async fn take_part(&self, pair: &mut ServerPair) -> Result<()> {
         loop {
-            let seed = self.next.fetch_add(1, Ordering::Relaxed);
+            let seed = self.next_seed.fetch_add(1, Ordering::Relaxed);
             if seed >= self.settings.seeds.end || self.is_done() {
                 return Ok(());
             }
-            self.round(pair, seed).await?;
+            self.run_seed(pair, seed).await?;
         }
     }
 
@@ -72,7 +72,7 @@ impl<'a> Work<'a> {
         self.report.lock().statements >= self.settings.statements
     }
 
-    async fn round(&self, pair: &mut ServerPair, seed: u64) -> Result<()> {
+    async fn run_seed(&self, pair: &mut ServerPair, seed: u64) -> Result<()> {
         let schema = Schema::random(&mut ChaCha8Rng::seed_from_u64(seed));
         if let Err(error) = pair.create(&schema).await {
             // PostgreSQL accepts every generated schema, so this error must come from FlareDB.
@@ -80,7 +80,7 @@ impl<'a> Work<'a> {
             let text = format!("-- a schema {class}\n{}-- ./dev compat diff --seed {seed}\n", schema.script());
             let mut report = self.report.lock();
             if !report.knows(&class, "") {
-                (self.found)(&text);
+                (self.on_finding)(&text);
                 report.add(class, String::new(), text);
             }
             return Ok(());
@@ -88,7 +88,7 @@ impl<'a> Work<'a> {
         let is_selected = |position: &u64| self.settings.position.is_none_or(|only| only == *position);
         for position in (0..POSITIONS).filter(is_selected) {
             for case in cases(&schema, seed, position) {
-                self.examine(pair, &schema, case, Origin { seed, position }).await?;
+                self.test_case(pair, &schema, case, Origin { seed, position }).await?;
             }
             if self.is_done() {
                 break;
@@ -97,7 +97,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    async fn examine(&self, pair: &mut ServerPair, schema: &Schema, case: Case, origin: Origin) -> Result<()> {
+    async fn test_case(&self, pair: &mut ServerPair, schema: &Schema, case: Case, origin: Origin) -> Result<()> {
         let judgement = pair.judge(&case, schema).await;
         let is_open = judgement.class.is_some()
             && !pair.is_control
@@ -119,14 +119,14 @@ impl<'a> Work<'a> {
         }
         let class = judgement.class.expect("it differs");
         let case = pair.shrink(case, schema, &class).await;
-        let outline = if class.has_message() { String::new() } else { outline(&case, schema) };
+        let outline = if class.has_message() { String::new() } else { statement_shape(&case, schema) };
         if self.report.lock().knows(&class, &outline) {
             return Ok(());
         }
         let smallest = pair.shrink_tables(&case, schema, &class).await?;
         let judgement = pair.judge(&case, &smallest).await;
         let text = show(&class, &smallest, &judgement, origin);
-        (self.found)(&text);
+        (self.on_finding)(&text);
         self.report.lock().add(class, outline, text);
         pair.create(schema).await
     }
@@ -134,7 +134,7 @@ impl<'a> Work<'a> {
 
 /// Returns the general shape of a statement: its WHERE condition, with columns replaced by their types. Reports group
 /// mismatches by this shape, because statements of one shape usually fail for the same reason.
-fn outline(case: &Case, schema: &Schema) -> String {
+fn statement_shape(case: &Case, schema: &Schema) -> String {
     let columns = schema.tables.iter().flat_map(|table| &table.columns);
     let kinds: HashMap<&str, &str> = columns.map(|column| (column.name, column.kind.name())).collect();
     let sql = case.tree.outline();

@@ -126,7 +126,7 @@ impl Table {
     pub fn insert(&self) -> String {
         let tuple = |row: &Vec<Option<String>>| {
             let values: Vec<String> =
-                row.iter().zip(&self.columns).map(|(value, column)| written(value, column.kind)).collect();
+                row.iter().zip(&self.columns).map(|(value, column)| to_sql_literal(value, column.kind)).collect();
             format!("({})", values.join(", "))
         };
         match self.rows.is_empty() {
@@ -149,7 +149,7 @@ impl Table {
     }
 }
 
-fn written(value: &Option<String>, kind: Kind) -> String {
+fn to_sql_literal(value: &Option<String>, kind: Kind) -> String {
     match value {
         None => "NULL".to_owned(),
         Some(value) if kind.plain().contains(&value.as_str()) => value.clone(),

@@ -17,7 +17,7 @@ const MAX_TRIES: usize = 600;
 impl ServerPair {
     /// Returns whether the two servers still disagree on `case` in the way that `class` describes. FlareDB is not run
     /// if PostgreSQL's answer alone makes such a mismatch impossible.
-    async fn still(&mut self, case: &Case, schema: &Schema, class: &Class) -> bool {
+    async fn still_disagree(&mut self, case: &Case, schema: &Schema, class: &Class) -> bool {
         let lines = self.lines(case, schema);
         let postgres = self.postgres.run(&lines, &self.encoder).await;
         let refused = postgres.iter().any(|answer| matches!(answer, Answer::Refused(..)));
@@ -48,20 +48,20 @@ impl ServerPair {
     async fn simplify(&mut self, mut case: Case, schema: &Schema, class: &Class) -> Case {
         for runs in [vec![0], vec![1], vec![0, 1], vec![1, 0]] {
             if runs.len() < case.runs.len() {
-                self.accept(&mut case, schema, class, |case| case.runs = runs).await;
+                self.try_simplify_case(&mut case, schema, class, |case| case.runs = runs).await;
             }
         }
         for protocol in [Protocol::Simple, Protocol::Text] {
             if case.protocol != Protocol::Simple && case.protocol != protocol {
-                self.accept(&mut case, schema, class, |case| case.protocol = protocol).await;
+                self.try_simplify_case(&mut case, schema, class, |case| case.protocol = protocol).await;
             }
         }
         let Place::Block(changes) = case.place.clone() else { return case };
         if !changes.is_empty() {
-            self.accept(&mut case, schema, class, |case| case.place = Place::Block(vec![])).await;
+            self.try_simplify_case(&mut case, schema, class, |case| case.place = Place::Block(vec![])).await;
         }
         if case.writes.is_none() {
-            self.accept(&mut case, schema, class, |case| case.place = Place::Autocommit).await;
+            self.try_simplify_case(&mut case, schema, class, |case| case.place = Place::Autocommit).await;
         }
         for at in (0..changes.len()).rev() {
             if let Place::Block(left) = &case.place
@@ -69,16 +69,22 @@ impl ServerPair {
             {
                 let mut fewer = left.clone();
                 fewer.remove(at);
-                self.accept(&mut case, schema, class, |case| case.place = Place::Block(fewer)).await;
+                self.try_simplify_case(&mut case, schema, class, |case| case.place = Place::Block(fewer)).await;
             }
         }
         case
     }
 
-    async fn accept(&mut self, case: &mut Case, schema: &Schema, class: &Class, change: impl FnOnce(&mut Case)) {
+    async fn try_simplify_case(
+        &mut self,
+        case: &mut Case,
+        schema: &Schema,
+        class: &Class,
+        change: impl FnOnce(&mut Case),
+    ) {
         let mut simpler = case.clone();
         change(&mut simpler);
-        if self.still(&simpler, schema, class).await {
+        if self.still_disagree(&simpler, schema, class).await {
             *case = simpler;
         }
     }
@@ -91,7 +97,8 @@ impl ServerPair {
                 if tried.len() == MAX_TRIES {
                     return case;
                 }
-                if tried.insert((smaller.tree.sql(0), smaller.tree.sql(1))) && self.still(&smaller, schema, class).await
+                if tried.insert((smaller.tree.sql(0), smaller.tree.sql(1)))
+                    && self.still_disagree(&smaller, schema, class).await
                 {
                     case = smaller;
                     continue 'smaller;
@@ -118,18 +125,18 @@ impl ServerPair {
                 }
             }
         };
-        self.accept_tables(&mut smallest, case, class, |tables| tables.iter_mut().for_each(bare)).await?;
+        self.try_simplify_tables(&mut smallest, case, class, |tables| tables.iter_mut().for_each(bare)).await?;
         for at in 0..smallest.tables.len() {
             for index in (0..smallest.tables[at].indexed.len()).rev() {
                 let change = |tables: &mut [Table]| drop(tables[at].indexed.drain(index..=index));
-                self.accept_tables(&mut smallest, case, class, change).await?;
+                self.try_simplify_tables(&mut smallest, case, class, change).await?;
             }
             let mut width = smallest.tables[at].rows.len();
             while width > 0 {
                 for from in (0..smallest.tables[at].rows.len()).step_by(width).rev() {
                     let to = (from + width).min(smallest.tables[at].rows.len());
                     let change = |tables: &mut [Table]| drop(tables[at].rows.drain(from..to));
-                    self.accept_tables(&mut smallest, case, class, change).await?;
+                    self.try_simplify_tables(&mut smallest, case, class, change).await?;
                 }
                 width /= 2;
             }
@@ -138,7 +145,7 @@ impl ServerPair {
         Ok(smallest)
     }
 
-    async fn accept_tables(
+    async fn try_simplify_tables(
         &mut self,
         schema: &mut Schema,
         case: &Case,
@@ -148,7 +155,7 @@ impl ServerPair {
         let mut smaller = schema.clone();
         change(&mut smaller.tables);
         self.create(&smaller).await?;
-        if self.still(case, &smaller, class).await {
+        if self.still_disagree(case, &smaller, class).await {
             *schema = smaller;
         }
         Ok(())

@@ -92,17 +92,17 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     rng.set_stream(position + 1);
     let mut maker = StatementGenerator { rng, schema, relations: 0 };
     let statements = match maker.below(21) {
-        0..5 => maker.filtered(),
-        5..10 => vec![(maker.reading(), None)],
-        10 => vec![maker.joined_change()],
-        11 => vec![maker.insertion()],
+        0..5 => maker.same_filter_statements(),
+        5..10 => vec![(maker.random_query(), None)],
+        10 => vec![maker.joined_write()],
+        11 => vec![maker.insert()],
         12 => vec![maker.merge()],
         13 => return vec![maker.copy()],
-        20 => vec![(maker.short_read(), None)],
+        20 => vec![(maker.small_query(), None)],
         _ => vec![(maker.call(), None)],
     };
     let protocol = maker.pick(&[Protocol::Simple, Protocol::Simple, Protocol::Text, Protocol::Binary]);
-    let changes = maker.changes();
+    let changes = maker.preceding_writes();
     let mut cases = Vec::new();
     for (tree, writes) in statements {
         let place = match maker.below(10) {
@@ -118,15 +118,15 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
 }
 
 impl<'a> StatementGenerator<'a> {
-    fn table(&mut self) -> &'a Table {
+    fn pick_table(&mut self) -> &'a Table {
         let tables = &self.schema.tables;
         &tables[self.below(tables.len())]
     }
 
     /// Picks a table as the statement's only relation. Returns its name and its columns.
-    fn target(&mut self) -> (&'static str, Scope) {
+    fn pick_target(&mut self) -> (&'static str, Scope) {
         self.relations = 1;
-        let table = self.table();
+        let table = self.pick_table();
         let name = |text: String, kind| Name { tree: Tree::text(Sort::Value, text), kind, aggregate: false };
         let plain = table.columns.iter().map(|column| name(column.name.to_owned(), column.kind));
         let qualified = table.columns.iter().map(|column| name(format!("{}.{}", table.name, column.name), column.kind));
@@ -135,8 +135,8 @@ impl<'a> StatementGenerator<'a> {
 
     /// Generates a query that sorts or aggregates a few rows. It selects them by a primary key range, or by an equality
     /// on an indexed column.
-    fn short_read(&mut self) -> Tree {
-        let table = self.table();
+    fn small_query(&mut self) -> Tree {
+        let table = self.pick_table();
         let indexed = table.columns.iter().find(|column| table.indexed.first() == Some(&column.name));
         let keys = match indexed.filter(|_| self.once_in(2)) {
             Some(column) => Tree::form(Sort::Value, &format!("{} = {{}}", column.name), [self.literal(column.kind)]),
@@ -159,8 +159,8 @@ impl<'a> StatementGenerator<'a> {
     }
 
     /// Uses one condition in a SELECT, a DELETE and an UPDATE, which must all find the same rows.
-    fn filtered(&mut self) -> Vec<(Tree, Option<&'static str>)> {
-        let (table, scope) = self.target();
+    fn same_filter_statements(&mut self) -> Vec<(Tree, Option<&'static str>)> {
+        let (table, scope) = self.pick_target();
         let depth = 1 + self.below(MAX_DEPTH);
         let mut condition = self.condition(&scope, depth);
         if self.once_in(5) {
@@ -185,21 +185,21 @@ impl<'a> StatementGenerator<'a> {
     }
 
     fn assignments(&mut self, scope: &Scope, table: &str) -> Tree {
-        let columns = self.columns(table);
+        let columns = self.non_key_columns(table);
         let (name, kind) = self.pick(&columns);
         let value = self.value(kind, scope, 1);
         Tree::form(Sort::Part, &format!("{name} = {{}}"), [value])
     }
 
     /// Returns the table's columns other than `id`.
-    fn columns(&self, table: &str) -> Vec<(&'static str, Kind)> {
+    fn non_key_columns(&self, table: &str) -> Vec<(&'static str, Kind)> {
         let table = self.schema.tables.iter().find(|candidate| candidate.name == table).expect("a table of the schema");
         table.columns[1..].iter().map(|column| (column.name, column.kind)).collect()
     }
 
-    fn reading(&mut self) -> Tree {
+    fn random_query(&mut self) -> Tree {
         let count = 1 + self.below(3);
-        let scope = self.target().1;
+        let scope = self.pick_target().1;
         self.relations = 0;
         let kinds: Vec<Kind> = (0..count).map(|_| self.kind(&scope)).collect();
         let depth = 1 + self.below(MAX_DEPTH);
@@ -207,12 +207,12 @@ impl<'a> StatementGenerator<'a> {
     }
 
     /// Generates a write with a join: UPDATE … FROM, or DELETE … USING.
-    fn joined_change(&mut self) -> (Tree, Option<&'static str>) {
-        let (table, target_scope) = self.target();
-        let other = self.table();
+    fn joined_write(&mut self) -> (Tree, Option<&'static str>) {
+        let (table, target_scope) = self.pick_target();
+        let other = self.pick_table();
         let (other_name, key) = (other.name, format!("o.{}", other.columns[0].name));
         let mut scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
-        let columns = self.columns(other_name);
+        let columns = self.non_key_columns(other_name);
         scope.extend(columns.into_iter().map(|(name, kind)| Name {
             tree: Tree::text(Sort::Value, format!("o.{name}")),
             kind,
@@ -234,17 +234,17 @@ impl<'a> StatementGenerator<'a> {
     }
 
     /// Generates an INSERT … SELECT or, if the table has a primary key, possibly an INSERT … ON CONFLICT.
-    fn insertion(&mut self) -> (Tree, Option<&'static str>) {
-        let (table, scope) = self.target();
+    fn insert(&mut self) -> (Tree, Option<&'static str>) {
+        let (table, scope) = self.pick_target();
         let (name, kind) = {
-            let columns = self.columns(table);
+            let columns = self.non_key_columns(table);
             self.pick(&columns)
         };
         let keyed = self.schema.tables.iter().any(|candidate| candidate.name == table && candidate.keyed);
         if !keyed || self.once_in(3) {
-            let source = self.table().name;
+            let source = self.pick_table().name;
             let scope: Scope = self
-                .columns(source)
+                .non_key_columns(source)
                 .into_iter()
                 .map(|(name, kind)| Name { tree: Tree::text(Sort::Value, name), kind, aggregate: false })
                 .collect();
@@ -270,18 +270,18 @@ impl<'a> StatementGenerator<'a> {
 
     /// Generates a MERGE in which each row has at most one join partner.
     fn merge(&mut self) -> (Tree, Option<&'static str>) {
-        let (table, target_scope) = self.target();
-        let other = self.table();
+        let (table, target_scope) = self.pick_target();
+        let other = self.pick_table();
         let scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let name = |(name, kind): (&str, Kind)| Name {
             tree: Tree::text(Sort::Value, format!("o.{name}")),
             kind,
             aggregate: false,
         };
-        let others: Scope = self.columns(other.name).into_iter().map(name).collect();
+        let others: Scope = self.non_key_columns(other.name).into_iter().map(name).collect();
         let both: Scope = scope.into_iter().chain(others.clone()).collect();
         let (condition, set) = (self.condition(&both, 1), self.assignments(&both, table));
-        let (column, kind) = self.pick(&self.columns(table));
+        let (column, kind) = self.pick(&self.non_key_columns(table));
         let value = self.value(kind, &others, 1);
         let clauses = [
             Tree::form(Sort::Part, " WHEN MATCHED AND {} THEN DELETE", [condition]),
@@ -309,11 +309,11 @@ impl<'a> StatementGenerator<'a> {
         let options = self.pick(&OPTIONS);
         let (protocol, runs) = (Protocol::Simple, vec![0]);
         if self.once_in(2) {
-            let query = self.reading();
+            let query = self.random_query();
             let tree = Tree::form(Sort::Part, &format!("COPY ({{}}) TO STDOUT {options}"), [query]);
             return Case { tree, writes: None, protocol, place: Place::Autocommit, runs, source: None };
         }
-        let table = self.table().name;
+        let table = self.pick_table().name;
         let tree = Tree::text(Sort::Part, format!("COPY {table} FROM STDIN {options}"));
         let place = Place::Block(vec![format!("DELETE FROM {table}")]);
         let source = Some(format!("COPY {table} TO STDOUT {options}"));
@@ -321,7 +321,7 @@ impl<'a> StatementGenerator<'a> {
     }
 
     /// Generates the writes that a transaction block makes before the statement.
-    fn changes(&mut self) -> Vec<String> {
+    fn preceding_writes(&mut self) -> Vec<String> {
         let mut changes = Vec::new();
         let schema = self.schema;
         for table in &schema.tables {

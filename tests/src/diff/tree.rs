@@ -144,11 +144,11 @@ impl Tree {
         1 + self.children().iter().map(Tree::size).sum::<usize>()
     }
 
-    fn literals<'a>(&'a self, found: &mut Vec<&'a Literal>) {
+    fn collect_literals<'a>(&'a self, found: &mut Vec<&'a Literal>) {
         if let Body::Literal(literal) = &self.body {
             found.push(literal);
         }
-        self.children().iter().for_each(|child| child.literals(found));
+        self.children().iter().for_each(|child| child.collect_literals(found));
     }
 
     /// Returns the SQL text. Each literal has two alternative values, and `values` (0 or 1) selects which one is used.
@@ -162,9 +162,9 @@ impl Tree {
     /// parameters are numbered last, because a driver can declare types only for the leading ones.
     pub fn with_parameters(&self, values: usize) -> (String, Vec<Parameter>) {
         let mut literals = Vec::new();
-        self.literals(&mut literals);
+        self.collect_literals(&mut literals);
         let mut order: Vec<usize> = (0..literals.len()).collect();
-        order.sort_by_key(|&at| literals[at].declared().is_none());
+        order.sort_by_key(|&at| literals[at].declared_type().is_none());
         let parameters = order.iter().map(|&at| literals[at].parameter(values)).collect();
         let mut numbers = vec![0; literals.len()];
         order.iter().enumerate().for_each(|(number, &at)| numbers[at] = number + 1);
@@ -225,12 +225,12 @@ impl Literal {
     }
 
     /// Returns the type to declare if this literal is sent as a parameter, or `None` if the server should infer it.
-    fn declared(&self) -> Option<Kind> {
+    fn declared_type(&self) -> Option<Kind> {
         (self.look != LiteralStyle::Quoted && self.kind.wire_type().is_some()).then_some(self.kind)
     }
 
     fn parameter(&self, values: usize) -> Parameter {
-        Parameter { kind: self.declared(), value: self.values[values].clone() }
+        Parameter { kind: self.declared_type(), value: self.values[values].clone() }
     }
 }
 
@@ -254,15 +254,15 @@ impl Tree {
     /// Returns every possible step for shrinking this tree. The steps that remove the most come first.
     pub fn cuts(&self) -> Vec<ShrinkStep> {
         let mut found = Vec::new();
-        self.collect_cuts(&mut Vec::new(), &mut found);
+        self.collect_shrink_steps(&mut Vec::new(), &mut found);
         found.sort_by_key(|(saved, _)| std::cmp::Reverse(*saved));
         found.into_iter().map(|(_, cut)| cut).collect()
     }
 
-    fn collect_cuts(&self, path: &mut Vec<usize>, found: &mut Vec<(usize, ShrinkStep)>) {
+    fn collect_shrink_steps(&self, path: &mut Vec<usize>, found: &mut Vec<(usize, ShrinkStep)>) {
         let size = self.size();
         if matches!(self.sort, Sort::Value | Sort::Query | Sort::Source) && size > 1 {
-            self.inner(self.sort, &mut Vec::new(), &mut |way, inner| {
+            self.visit_descendants(self.sort, &mut Vec::new(), &mut |way, inner| {
                 found.push((size - inner.size(), ShrinkStep::Hoist(path.clone(), way.to_vec())));
             });
         }
@@ -285,26 +285,26 @@ impl Tree {
         }
         for (at, child) in self.children().iter().enumerate() {
             path.push(at);
-            child.collect_cuts(path, found);
+            child.collect_shrink_steps(path, found);
             path.pop();
         }
     }
 
     /// Calls `found` for each outermost descendant of the syntactic category `sort`. It receives the descendant's path
     /// of child indexes, and the descendant itself.
-    fn inner(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
+    fn visit_descendants(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
         for (at, child) in self.children().iter().enumerate() {
             way.push(at);
             if child.sort == sort {
                 found(way, child);
             } else {
-                child.inner(sort, way, found);
+                child.visit_descendants(sort, way, found);
             }
             way.pop();
         }
     }
 
-    fn at(&mut self, path: &[usize]) -> &mut Tree {
+    fn subtree_mut(&mut self, path: &[usize]) -> &mut Tree {
         path.iter().fold(self, |tree, &child| &mut tree.children_mut()[child])
     }
 
@@ -313,12 +313,12 @@ impl Tree {
         let mut smaller = self.clone();
         match cut {
             ShrinkStep::Hoist(path, way) => {
-                let place = smaller.at(path);
-                *place = place.at(way).clone();
+                let place = smaller.subtree_mut(path);
+                *place = place.subtree_mut(way).clone();
             }
-            ShrinkStep::Leaf(path, leaf) => *smaller.at(path) = Tree::text(Sort::Value, *leaf),
+            ShrinkStep::Leaf(path, leaf) => *smaller.subtree_mut(path) = Tree::text(Sort::Value, *leaf),
             ShrinkStep::Drop(path, from, to) => {
-                if let Body::List(_, _, items) = &mut smaller.at(path).body {
+                if let Body::List(_, _, items) = &mut smaller.subtree_mut(path).body {
                     items.drain(from..to);
                 }
             }

@@ -29,7 +29,7 @@ impl<'a> FromSql<'a> for Cell {
             Type::FLOAT4 => f32::from_sql(wire_type, raw)?.to_string(),
             Type::FLOAT8 => f64::from_sql(wire_type, raw)?.to_string(),
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => String::from_utf8_lossy(raw).into_owned(),
-            Type::NUMERIC => numeric(raw).ok_or("not a numeric")?,
+            Type::NUMERIC => decode_numeric(raw).ok_or("not a numeric")?,
             // Leave the "has nulls" flag of a binary array out of the comparison, because in PostgreSQL it depends on
             // how the array is stored. See `findings/postgres_array_null_flag.sh`.
             _ if matches!(wire_type.kind(), Kind::Array(_)) && raw.len() >= 8 => hex(&raw[..4]) + &hex(&raw[8..]),
@@ -46,7 +46,7 @@ impl<'a> FromSql<'a> for Cell {
 const SPECIAL: u16 = 0xC000;
 
 /// Decodes a binary numeric: four words (digit count, weight, sign, display scale), then digits in base 10,000.
-fn numeric(raw: &[u8]) -> Option<String> {
+fn decode_numeric(raw: &[u8]) -> Option<String> {
     let words: Vec<u16> = raw.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
     let [_, weight, sign, decimals, digits @ ..] = &words[..] else { return None };
     if *sign >= SPECIAL {
@@ -70,7 +70,7 @@ fn numeric(raw: &[u8]) -> Option<String> {
 #[derive(Debug)]
 pub struct EncodedParameter {
     bytes: Option<Vec<u8>>,
-    binary: bool,
+    is_binary: bool,
 }
 
 impl ToSql for EncodedParameter {
@@ -85,7 +85,7 @@ impl ToSql for EncodedParameter {
     }
 
     fn encode_format(&self, _: &Type) -> Format {
-        if self.binary { Format::Binary } else { Format::Text }
+        if self.is_binary { Format::Binary } else { Format::Text }
     }
 
     to_sql_checked!();
@@ -97,7 +97,7 @@ type EncodingCache = HashMap<(String, String), Option<Vec<u8>>>;
 /// Obtains binary encodings from PostgreSQL itself, so that the tests do not rely on an encoder of their own.
 pub struct Encoder {
     client: Client,
-    known: Mutex<EncodingCache>,
+    cache: Mutex<EncodingCache>,
 }
 
 /// A value as the server sent it, without decoding.
@@ -116,19 +116,19 @@ impl<'a> FromSql<'a> for RawValue {
 impl Encoder {
     /// Opens the encoder's own session on PostgreSQL.
     pub async fn connect(connection: &str) -> Result<Encoder> {
-        Ok(Encoder { client: connect(connection).await?, known: Mutex::default() })
+        Ok(Encoder { client: connect(connection).await?, cache: Mutex::default() })
     }
 
     /// Encodes a parameter. A value that is invalid for its type is sent as text, so that the server must reject it.
     pub async fn bind(&self, parameter: &Parameter, wire_type: &Type, binary: bool) -> EncodedParameter {
-        let Some(value) = &parameter.value else { return EncodedParameter { bytes: None, binary } };
+        let Some(value) = &parameter.value else { return EncodedParameter { bytes: None, is_binary: binary } };
         let encoded = if binary { self.encode(value, wire_type.name()).await } else { None };
         let binary = encoded.is_some();
-        EncodedParameter { bytes: Some(encoded.unwrap_or_else(|| value.clone().into_bytes())), binary }
+        EncodedParameter { bytes: Some(encoded.unwrap_or_else(|| value.clone().into_bytes())), is_binary: binary }
     }
 
     async fn encode(&self, value: &str, type_name: &str) -> Option<Vec<u8>> {
-        let mut cache = self.known.lock().await;
+        let mut cache = self.cache.lock().await;
         let key = (value.to_owned(), type_name.to_owned());
         if !cache.contains_key(&key) {
             // A cast to `bit` would truncate to one bit. `varbit` has the same binary format.
@@ -151,9 +151,9 @@ mod tests {
 
     #[test]
     fn numerics_are_read() {
-        assert_eq!(numeric(&words(&[2, 0, 0, 2, 1, 5000])).as_deref(), Some("1.50"));
-        assert_eq!(numeric(&words(&[1, -1, 0x4000, 3, 250])).as_deref(), Some("-0.025"));
-        assert_eq!(numeric(&words(&[1, 1, 0, 0, 12])).as_deref(), Some("120000"));
-        assert_eq!(numeric(&words(&[0, 0, 0, 0])).as_deref(), Some("0"));
+        assert_eq!(decode_numeric(&words(&[2, 0, 0, 2, 1, 5000])).as_deref(), Some("1.50"));
+        assert_eq!(decode_numeric(&words(&[1, -1, 0x4000, 3, 250])).as_deref(), Some("-0.025"));
+        assert_eq!(decode_numeric(&words(&[1, 1, 0, 0, 12])).as_deref(), Some("120000"));
+        assert_eq!(decode_numeric(&words(&[0, 0, 0, 0])).as_deref(), Some("0"));
     }
 }

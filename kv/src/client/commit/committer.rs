@@ -188,11 +188,11 @@ pub enum Event {
 
 #[derive(Debug)]
 struct InFlightRequest {
-    run: MutationRange,
+    range: MutationRange,
     protocol: Protocol,
-    sent: u32,
+    attempts: u32,
     /// Whether an earlier attempt may have been executed, or may still be.
-    lost: bool,
+    may_have_executed: bool,
 }
 
 #[derive(Debug)]
@@ -226,17 +226,17 @@ pub struct Committer {
     mutations: Vec<Mutation>,
     phase: Phase,
     pending: BTreeMap<SendId, InFlightRequest>,
-    locked: Vec<MutationRange>,
+    prewritten_ranges: Vec<MutationRange>,
     /// The protocol to use instead of 1PC if the transaction needs more than one request.
-    otherwise: Protocol,
+    fallback_protocol: Protocol,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
-    asynchronous: bool,
+    is_async_commit: bool,
     /// Whether a leader has answered an async-commit prewrite by falling back to two-phase commit.
-    undecided: bool,
+    fell_back_to_2pc: bool,
     /// Whether the transaction has reads to validate.
-    reads: bool,
+    has_reads: bool,
     /// The timestamp at which the reads were validated.
-    validated: Option<Timestamp>,
+    validated_ts: Option<Timestamp>,
     /// The highest minimum commit timestamp of the locks written so far.
     min_commit_ts: Timestamp,
     /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
@@ -258,12 +258,12 @@ impl Committer {
             mutations,
             phase: Phase::Prewriting,
             pending: BTreeMap::new(),
-            locked: Vec::new(),
-            otherwise,
-            asynchronous: false,
-            undecided: false,
-            reads,
-            validated: None,
+            prewritten_ranges: Vec::new(),
+            fallback_protocol: otherwise,
+            is_async_commit: false,
+            fell_back_to_2pc: false,
+            has_reads: reads,
+            validated_ts: None,
             min_commit_ts: Timestamp::ZERO,
             one_pc_lost: false,
             one_pc,
@@ -275,7 +275,7 @@ impl Committer {
     /// prewrite phase is skipped. `primary` contains only the mutation of the primary key.
     pub fn spilled(primary: Vec<Mutation>) -> Self {
         let all = 0..primary.len();
-        Committer { phase: Phase::Timestamp, locked: vec![all], ..Self::new(primary, false, false) }
+        Committer { phase: Phase::Timestamp, prewritten_ranges: vec![all], ..Self::new(primary, false, false) }
     }
 
     /// Returns the transaction's mutations, sorted by key.
@@ -286,7 +286,7 @@ impl Committer {
     /// Returns whether the transaction has prewritten locks, whose TTL must be extended by heartbeats.
     pub fn holds_locks(&self) -> bool {
         match self.phase {
-            Phase::Prewriting | Phase::Timestamp => !self.locked.is_empty(),
+            Phase::Prewriting | Phase::Timestamp => !self.prewritten_ranges.is_empty(),
             Phase::Committing { .. } => true,
             Phase::Validating { .. } | Phase::Asking { .. } | Phase::Done => false,
         }
@@ -301,17 +301,17 @@ impl Committer {
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         match self.phase {
-            Phase::Prewriting => self.prewriting(event, &mut effects),
-            Phase::Validating { .. } => self.validating(event, &mut effects),
-            Phase::Timestamp => self.timestamp(event, &mut effects),
-            Phase::Committing { .. } => self.committing(event, &mut effects),
-            Phase::Asking { .. } => self.on_timestamp_event(event, &mut effects),
+            Phase::Prewriting => self.step_prewriting(event, &mut effects),
+            Phase::Validating { .. } => self.step_validating(event, &mut effects),
+            Phase::Timestamp => self.step_commit_ts(event, &mut effects),
+            Phase::Committing { .. } => self.step_committing(event, &mut effects),
+            Phase::Asking { .. } => self.step_primary_check(event, &mut effects),
             Phase::Done => {}
         }
         effects
     }
 
-    fn prewriting(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_prewriting(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Start => {
                 let all = 0..self.mutations.len();
@@ -320,33 +320,33 @@ impl Committer {
             }
             Event::Split(id, runs) => {
                 let Some(old) = self.pending.remove(&id) else { return };
-                if self.reads && self.validated.is_none() && self.otherwise == Protocol::Async {
-                    return self.validate(runs, old.lost, effects);
+                if self.has_reads && self.validated_ts.is_none() && self.fallback_protocol == Protocol::Async {
+                    return self.validate(runs, old.may_have_executed, effects);
                 }
                 for run in runs {
-                    self.send(run, self.otherwise, old.lost, effects);
+                    self.send(run, self.fallback_protocol, old.may_have_executed, effects);
                 }
             }
             Event::ReadsElsewhere(id) => {
                 let Some(old) = self.pending.remove(&id) else { return };
-                self.validate(vec![old.run], old.lost, effects);
+                self.validate(vec![old.range], old.may_have_executed, effects);
             }
-            Event::Prewritten(id, min_commit_ts) => self.prewritten(id, min_commit_ts, effects),
+            Event::Prewritten(id, min_commit_ts) => self.on_prewritten(id, min_commit_ts, effects),
             Event::Undecided(id) => {
-                self.undecided = true;
-                self.asynchronous = false;
-                self.prewritten(id, Timestamp::ZERO, effects);
+                self.fell_back_to_2pc = true;
+                self.is_async_commit = false;
+                self.on_prewritten(id, Timestamp::ZERO, effects);
             }
-            Event::IsCommitted(_, ts) => self.committed(ts, effects),
+            Event::IsCommitted(_, ts) => self.finish_committed(ts, effects),
             Event::Locked(id, lock) => effects.push(Effect::ClearLock { id, lock }),
             Event::Cleared(id) => self.resend(id, None, false, effects),
             Event::Again(id, least) => self.resend(id, Some(least), false, effects),
             Event::Lost(id) => self.resend(id, Some(Duration::ZERO), true, effects),
             Event::Refused(id, error) => {
                 if let Some(refused) = self.pending.remove(&id)
-                    && refused.lost
+                    && refused.may_have_executed
                 {
-                    self.locked.push(refused.run);
+                    self.prewritten_ranges.push(refused.range);
                 }
                 self.fail(error, effects);
             }
@@ -360,15 +360,15 @@ impl Committer {
         }
     }
 
-    fn prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
+    fn on_prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let Some(done) = self.pending.remove(&id) else { return };
-        self.locked.push(done.run);
+        self.prewritten_ranges.push(done.range);
         self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
         if !self.pending.is_empty() {
             return;
         }
-        if done.protocol == Protocol::Async && !self.undecided {
-            return self.committed(self.min_commit_ts, effects);
+        if done.protocol == Protocol::Async && !self.fell_back_to_2pc {
+            return self.finish_committed(self.min_commit_ts, effects);
         }
         self.phase = Phase::Timestamp;
         effects.push(Effect::TakeTimestamp);
@@ -381,21 +381,21 @@ impl Committer {
         effects.push(Effect::Validate);
     }
 
-    fn validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Validating { runs, lost } = &mut self.phase else { return };
         let (runs, lost) = (std::mem::take(runs), *lost);
         match event {
             Event::Validated(Ok(at)) => {
-                self.validated = Some(at);
+                self.validated_ts = Some(at);
                 self.phase = Phase::Prewriting;
-                let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.otherwise };
+                let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
                 for run in runs {
                     self.send(run, protocol, lost, effects);
                 }
             }
             Event::Validated(Err(_)) | Event::Deadline(_) => {
                 if lost {
-                    self.locked.extend(runs);
+                    self.prewritten_ranges.extend(runs);
                 }
                 let error = match event {
                     Event::Validated(Err(error)) => error,
@@ -408,12 +408,13 @@ impl Committer {
         }
     }
 
-    fn timestamp(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_commit_ts(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
             Event::Timestamp(Ok(commit_ts)) => {
-                let at = self.locked.iter().position(|run| run.start == 0).expect("the primary is prewritten");
-                let run = self.locked.swap_remove(at);
+                let at =
+                    self.prewritten_ranges.iter().position(|run| run.start == 0).expect("the primary is prewritten");
+                let run = self.prewritten_ranges.swap_remove(at);
                 let id = self.take_id();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
                 self.phase = Phase::Committing { id, run, commit_ts, sent: 1, lost: false };
@@ -424,17 +425,17 @@ impl Committer {
         }
     }
 
-    fn committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Committing { id, run, commit_ts, sent, lost } = &mut self.phase else { return };
         let (id, commit_ts) = (*id, *commit_ts);
         match event {
-            Event::Committed(event_id) if event_id == id => self.committed(commit_ts, effects),
+            Event::Committed(event_id) if event_id == id => self.finish_committed(commit_ts, effects),
             Event::Split(event_id, runs) if event_id == id => {
                 let mut runs = runs.into_iter();
                 *run = runs.next().expect("a run is cut into runs");
                 let repeat = RetryState::default();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
-                self.locked.extend(runs);
+                self.prewritten_ranges.extend(runs);
             }
             Event::Again(event_id, least) if event_id == id => {
                 let repeat = RetryState { count: *sent, least };
@@ -450,31 +451,31 @@ impl Committer {
             // Retry with a later timestamp. This is safe: a delayed copy of the refused request has the same low
             // timestamp, so it is refused too.
             Event::CommitTsTooLow(event_id) if event_id == id => {
-                self.locked.push(run.clone());
+                self.prewritten_ranges.push(run.clone());
                 self.phase = Phase::Timestamp;
                 effects.push(Effect::TakeTimestamp);
             }
             Event::Refused(event_id, error) if event_id == id => {
                 let settled = matches!(error, Error::Aborted);
                 let (run, lost) = (run.clone(), *lost);
-                self.locked.push(run);
+                self.prewritten_ranges.push(run);
                 if lost && !settled {
-                    self.request_timestamp(error, Some(commit_ts), effects)
+                    self.start_primary_check(error, Some(commit_ts), effects)
                 } else {
                     self.fail(error, effects)
                 }
             }
             Event::Deadline(reason) => {
                 let (run, lost) = (run.clone(), *lost);
-                self.locked.push(run);
+                self.prewritten_ranges.push(run);
                 let error = Error::Unavailable(reason);
-                if lost { self.request_timestamp(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
+                if lost { self.start_primary_check(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
             }
             _ => {}
         }
     }
 
-    fn on_timestamp_event(&mut self, event: Event, effects: &mut Vec<Effect>) {
+    fn step_primary_check(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Asking { otherwise, commit_ts, asked } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {
@@ -482,7 +483,7 @@ impl Committer {
                     commit_ts.is_none_or(|chosen_ts| chosen_ts == ts),
                     "committed at another timestamp than was asked for"
                 );
-                self.committed(ts, effects);
+                self.finish_committed(ts, effects);
             }
             Event::Outcome(None) => {
                 let error = otherwise.clone();
@@ -492,7 +493,7 @@ impl Committer {
                 effects.push(Effect::AskPrimary { repeat: RetryState { count: *asked, least } });
                 *asked += 1;
             }
-            Event::IsCommitted(_, ts) => self.committed(ts, effects),
+            Event::IsCommitted(_, ts) => self.finish_committed(ts, effects),
             Event::Deadline(reason) => {
                 let error = Error::CommitUnknown(format!("{reason}; before that: {otherwise}"));
                 self.finish(Err(error), effects);
@@ -508,28 +509,28 @@ impl Committer {
 
     fn send(&mut self, run: MutationRange, protocol: Protocol, lost: bool, effects: &mut Vec<Effect>) {
         let id = self.take_id();
-        self.asynchronous |= protocol == Protocol::Async && !self.undecided;
-        let (validated, repeat) = (self.validated, RetryState::default());
+        self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
+        let (validated, repeat) = (self.validated_ts, RetryState::default());
         effects.push(Effect::Prewrite { id, run: run.clone(), protocol, validated, repeat });
-        self.pending.insert(id, InFlightRequest { run, protocol, sent: 1, lost });
+        self.pending.insert(id, InFlightRequest { range: run, protocol, attempts: 1, may_have_executed: lost });
     }
 
     fn resend(&mut self, id: SendId, pause: Option<Duration>, lost: bool, effects: &mut Vec<Effect>) {
         let Some(sending) = self.pending.get_mut(&id) else { return };
-        sending.lost |= lost;
+        sending.may_have_executed |= lost;
         self.one_pc_lost |= lost && sending.protocol == Protocol::OnePc;
-        let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: sending.sent, least });
-        sending.sent += 1;
-        let (run, protocol, validated) = (sending.run.clone(), sending.protocol, self.validated);
+        let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: sending.attempts, least });
+        sending.attempts += 1;
+        let (run, protocol, validated) = (sending.range.clone(), sending.protocol, self.validated_ts);
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 
     /// Finishes the commit successfully, and emits the effect that commits the remaining locks in the background. For
     /// an async commit, these include the keys whose prewrite response has not arrived.
-    fn committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
-        let mut runs = std::mem::take(&mut self.locked);
-        if self.asynchronous {
-            runs.extend(std::mem::take(&mut self.pending).into_values().map(|sending| sending.run));
+    fn finish_committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
+        let mut runs = std::mem::take(&mut self.prewritten_ranges);
+        if self.is_async_commit {
+            runs.extend(std::mem::take(&mut self.pending).into_values().map(|sending| sending.range));
         }
         // Sort the keys so that the primary is committed first. Other clients can then resolve the rest without
         // waiting.
@@ -544,18 +545,18 @@ impl Committer {
     /// lost, or if all locks of an async commit may be written. In those cases, first asks the primary key's region for
     /// the outcome.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
-        let pending = self.pending.values().map(|sending| &sending.run);
-        let may_be_locked: usize = self.locked.iter().chain(pending).map(MutationRange::len).sum();
-        if self.one_pc_lost || (self.asynchronous && may_be_locked == self.mutations.len()) {
-            return self.request_timestamp(error, None, effects);
+        let pending = self.pending.values().map(|sending| &sending.range);
+        let may_be_locked: usize = self.prewritten_ranges.iter().chain(pending).map(MutationRange::len).sum();
+        if self.one_pc_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
+            return self.start_primary_check(error, None, effects);
         }
         self.abort(error, effects);
     }
 
     /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
-        let mut runs = std::mem::take(&mut self.locked);
-        runs.extend(std::mem::take(&mut self.pending).into_values().map(|s| s.run));
+        let mut runs = std::mem::take(&mut self.prewritten_ranges);
+        runs.extend(std::mem::take(&mut self.pending).into_values().map(|s| s.range));
         runs.sort_by_key(|run| run.start);
         if !runs.is_empty() {
             effects.push(Effect::Rollback { runs });
@@ -563,7 +564,7 @@ impl Committer {
         self.finish(Err(error), effects);
     }
 
-    fn request_timestamp(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
+    fn start_primary_check(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
         self.phase = Phase::Asking { otherwise, commit_ts, asked: 1 };
         effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }

@@ -89,8 +89,8 @@ impl Txn {
     /// The entry is undone with the writes since a savepoint. It counts towards the memory that [`Txn::make_room`]
     /// limits, but not towards the limits that fail with [`Error::TooLarge`].
     pub fn record_write(&self, key: Bytes, sequence: u64, value: Option<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| {
-            buffer.record(key, Entry { sequence, value, ..Entry::default() });
+        self.write_to_buffer(|buffer| {
+            buffer.record_history(key, Entry { sequence, value, ..Entry::default() });
             Ok(())
         })
     }

@@ -30,12 +30,12 @@ use proto::{
 
 use self::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId};
 use super::{
-    COMMIT_MEMORY, Client, KnownReads, Route,
-    backoff::{Backoff, MANY_KEYS, patience, patience_for},
-    locks::{held_locks::LockToVerify, resolver::LockWait},
-    read::{unexpected, wrong_answer},
-    route::{Attempt, Deadline},
-    serializable::{conflicts::commit_horizon, tracked_reads::TrackedReads, validate::Validation},
+    COMMIT_MEMORY, Client, Route, StoreReadCounts,
+    backoff::{Backoff, MANY_KEYS, timeout_after, write_timeout},
+    locks::{held_locks::LockToVerify, resolver::LockResolveState},
+    read::{unexpected_key_error, wrong_answer},
+    route::{AttemptOutcome, Deadline},
+    serializable::{conflicts::max_commit_ts, tracked_reads::TrackedReads, validate::ValidationParams},
     txn::CommitBound,
 };
 use crate::{Error, Reply, error::KeyErrorClass, planted::Planted};
@@ -57,7 +57,7 @@ pub(crate) struct CommitJob {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
     /// The lower bound of the commit timestamp, usually a recent timestamp from PD.
-    pub(crate) floor: Timestamp,
+    pub(crate) commit_ts_floor: Timestamp,
     /// The exclusive upper bound of the commit timestamp.
     pub(crate) max_commit_ts: Option<CommitBound>,
     /// The TTL of the locks, counted from `start_ts`.
@@ -65,7 +65,7 @@ pub(crate) struct CommitJob {
     pub(crate) mutations: Vec<Mutation>,
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
-    pub(crate) proven: Vec<LockToVerify>,
+    pub(crate) locks_to_verify: Vec<LockToVerify>,
     /// Whether a 1PC or async commit must use exactly the timestamp `floor` + 1. The row locks in `proven` then need no
     /// check after the prewrites.
     ///
@@ -76,11 +76,11 @@ pub(crate) struct CommitJob {
     /// skipped its own request to PD.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
-    pub(crate) reads: Reads,
+    pub(crate) reads: SerializableReads,
     /// For each store, how many latest-version reads it had reported before `floor` was fetched. Such reads have no
     /// timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
-    pub(crate) known: Arc<KnownReads>,
+    pub(crate) known_reads: Arc<StoreReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and
     /// `mutations` has only the primary.
     pub(crate) spilled: bool,
@@ -90,7 +90,7 @@ impl CommitJob {
     /// Creates the state machine of this commit, and moves the mutations into it.
     fn committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
-        let (one_pc, reads) = (self.proven.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
+        let (one_pc, reads) = (self.locks_to_verify.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
         match self.spilled {
             true => Committer::spilled(mutations),
             false => Committer::new(mutations, one_pc, reads),
@@ -100,21 +100,21 @@ impl CommitJob {
 
 /// The reads of a serializable transaction. Empty at other isolation levels.
 #[derive(Default)]
-pub(crate) struct Reads {
+pub(crate) struct SerializableReads {
     /// The key ranges that were read, sorted and disjoint.
     pub(crate) spans: Vec<KeyRange>,
     /// The snapshot at which the transaction has read `spans`.
     pub(crate) snapshot: Timestamp,
     /// The timestamp that was fetched from PD when the commit began, if any. The validation of the reads can reuse it,
     /// which saves a request to PD.
-    pub(crate) fresh: Option<Timestamp>,
+    pub(crate) fresh_ts: Option<Timestamp>,
     /// The highest commit timestamp that any of the transaction's locked rows had when it was locked.
-    pub(crate) newest: Timestamp,
+    pub(crate) max_locked_commit_ts: Timestamp,
     /// The transaction's registration with this node's `ConflictTracker`, which checks serializable reads.
     pub(crate) tracked: Option<Box<TrackedReads>>,
 }
 
-impl Reads {
+impl SerializableReads {
     /// Collects the reads that the commit has to validate. `mutations` has the transaction's writes. `proven` has the
     /// rows that it has locked without writing them.
     pub(crate) fn new(
@@ -124,8 +124,8 @@ impl Reads {
         proven: &[LockToVerify],
     ) -> Self {
         let snapshot = txn.first_snapshot();
-        let Some(mut tracked) = tracked.filter(|_| !txn.client().has(Planted::SkipValidation)) else {
-            return Reads { snapshot, ..Reads::default() };
+        let Some(mut tracked) = tracked.filter(|_| !txn.client().has_planted_bug(Planted::SkipValidation)) else {
+            return SerializableReads { snapshot, ..SerializableReads::default() };
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
@@ -133,7 +133,7 @@ impl Reads {
         // the transaction's start, that check already covers the read, so the key needs no validation.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
-        Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
+        SerializableReads { spans: spans.take(), snapshot, tracked: Some(tracked), ..SerializableReads::default() }
     }
 
     /// Returns whether this is a serializable transaction that must not be reordered, that is, placed earlier in the
@@ -145,9 +145,9 @@ impl Reads {
 
     /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
     /// Returns `outcome`.
-    fn end(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
+    fn report_outcome(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
         if let Some(tracked) = self.tracked.as_ref().filter(|_| !matches!(outcome, Err(Error::CommitUnknown(_)))) {
-            tracked.end(outcome.as_ref().ok().copied());
+            tracked.unregister(outcome.as_ref().ok().copied());
         }
         outcome
     }
@@ -183,7 +183,7 @@ type PendingEffect = BoxFuture<'static, Option<Event>>;
 /// Runs a commit to its end. Returns the commit timestamp.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut committer = job.committer();
-    let job = Arc::new(Job { keys: committer.mutations().to_vec(), job, is_declined: false.into() });
+    let job = Arc::new(CommitDriver { mutations: committer.mutations().to_vec(), job, is_declined: false.into() });
     let client = job.job.client.clone();
     let latest = client.inner.clock.now() + COMMIT_MEMORY;
     let mut deadline = Deadline(client.deadline().0.min(latest));
@@ -198,16 +198,16 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
             && now > *met.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
     };
     loop {
-        while (doing.len() < job.parallel() || !committer.is_prewriting())
+        while (doing.len() < job.max_parallelism() || !committer.is_prewriting())
             && let Some(effect) = waiting.pop_front()
         {
             match effect {
-                Effect::Finish(Ok(at)) if client.has(Planted::ValidateAfterDecision) => {
+                Effect::Finish(Ok(at)) if client.has_planted_bug(Planted::ValidateAfterDecision) => {
                     return job.validate(at, true, deadline).await.map(|()| at);
                 }
-                Effect::Finish(outcome) => return job.job.reads.end(outcome),
-                Effect::CommitRest { runs, commit_ts } => job.commit_rest(runs, commit_ts),
-                Effect::Rollback { runs } => job.roll_back(runs),
+                Effect::Finish(outcome) => return job.job.reads.report_outcome(outcome),
+                Effect::CommitRest { runs, commit_ts } => job.spawn_commit_secondaries(runs, commit_ts),
+                Effect::Rollback { runs } => job.spawn_rollback(runs),
                 Effect::AskPrimary { .. } if !is_requested => {
                     is_requested = true;
                     // Extend the deadline to ask for the outcome, but never beyond `latest`. After that time the
@@ -220,7 +220,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                 Effect::ClearLock { id, lock } if committer.holds_locks() && gives_way(&lock) => {
                     step(&mut committer, &mut waiting, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
-                _ if client.is_late(deadline) => {
+                _ if client.is_past_deadline(deadline) => {
                     let reason = format!("the commit of transaction {} ran out of time", job.job.start_ts);
                     step(&mut committer, &mut waiting, Event::Deadline(reason));
                 }
@@ -239,7 +239,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
             heartbeat_armed = true;
             doing.push(job.clone().heartbeat(deadline).boxed());
         }
-        match next(&mut doing).await {
+        match next_completed(&mut doing).await {
             Some(Some(event)) => step(&mut committer, &mut waiting, event),
             Some(None) => heartbeat_armed = false,
             None if waiting.is_empty() => {
@@ -252,7 +252,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
 
 /// Waits until one of `requests` completes. Requests to the node's own store that start in the same poll are handed to
 /// the store as one batch.
-async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
+async fn next_completed<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
@@ -266,28 +266,28 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
     waiting.extend(effects);
 }
 
-struct Job {
+struct CommitDriver {
     job: CommitJob,
     /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
-    /// timestamp from PD, because the leader may already have served reads above `Reads::fresh`.
+    /// timestamp from PD, because the leader may already have served reads above `SerializableReads::fresh_ts`.
     is_declined: AtomicBool,
-    keys: Vec<Mutation>,
+    mutations: Vec<Mutation>,
 }
 
-impl Job {
+impl CommitDriver {
     fn primary(&self) -> &Bytes {
-        &self.keys[0].key
+        &self.mutations[0].key
     }
 
-    fn parallel(&self) -> usize {
-        if self.keys.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_FULL } else { MAX_PARALLEL }
+    fn max_parallelism(&self) -> usize {
+        if self.mutations.len() > MAX_REQUEST_KEYS { MAX_PARALLEL_FULL } else { MAX_PARALLEL }
     }
 
     async fn perform(self: Arc<Self>, effect: Effect, deadline: Deadline) -> Event {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.pause(repeat).await;
-                let patience = patience_for(run.len(), patience(repeat.count));
+                let patience = write_timeout(run.len(), timeout_after(repeat.count));
                 self.prewrite(id, run, protocol, validated, patience, deadline)
                     .await
                     .unwrap_or_else(|e| Event::Refused(id, e))
@@ -295,20 +295,21 @@ impl Job {
             Effect::Validate => Event::Validated(self.validate_first(deadline).await),
             Effect::CommitPrimary { id, run, commit_ts, repeat } => {
                 self.pause(repeat).await;
-                let patience = patience(repeat.count);
+                let patience = timeout_after(repeat.count);
                 self.commit_primary(id, run, commit_ts, patience, deadline)
                     .await
                     .unwrap_or_else(|e| Event::Refused(id, e))
             }
             Effect::ClearLock { id, lock } => {
-                let few = self.keys.len() <= FEW_KEYS;
-                let mut wait = if few { LockWait::writing_keys() } else { LockWait::writing_range() };
-                match self.job.client.clear_lock(&lock, &mut wait, deadline).await {
+                let few = self.mutations.len() <= FEW_KEYS;
+                let mut wait =
+                    if few { LockResolveState::for_point_write() } else { LockResolveState::for_bulk_write() };
+                match self.job.client.resolve_or_wait(&lock, &mut wait, deadline).await {
                     Ok(()) => Event::Cleared(id),
                     Err(error) => Event::Refused(id, error),
                 }
             }
-            Effect::TakeTimestamp => Event::Timestamp(self.take_timestamp(deadline).await),
+            Effect::TakeTimestamp => Event::Timestamp(self.fetch_commit_ts(deadline).await),
             Effect::AskPrimary { repeat } => {
                 self.pause(repeat).await;
                 self.ask_primary(deadline).await
@@ -321,17 +322,17 @@ impl Job {
 
     /// Fetches the commit timestamp from PD after all writes are prewritten. Fails with `Error::Fenced` if it is at or
     /// above `max_commit_ts`.
-    async fn take_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let at = self.take_proven_timestamp(deadline).await?;
+    async fn fetch_commit_ts(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+        let at = self.fetch_commit_ts_and_verify(deadline).await?;
         // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
         if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
     }
 
     /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
     /// still held. Does not check `max_commit_ts`.
-    async fn take_proven_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let (client, rows) = (&self.job.client, self.job.proven.clone());
-        if client.has(Planted::CheckLocksBeforeTimestamp) {
+    async fn fetch_commit_ts_and_verify(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+        let (client, rows) = (&self.job.client, self.job.locks_to_verify.clone());
+        if client.has_planted_bug(Planted::CheckLocksBeforeTimestamp) {
             client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
         }
@@ -348,10 +349,10 @@ impl Job {
         if reads.spans.is_empty() {
             return Ok(());
         }
-        let validation = Validation { start_ts: *start_ts, snapshot: reads.snapshot, at, holds_locks };
+        let validation = ValidationParams { start_ts: *start_ts, snapshot: reads.snapshot, commit_ts: at, holds_locks };
         match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
-                Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.keys, validation, deadline)).await
+                Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.mutations, validation, deadline)).await
             }
             None => client.validate_reads(&reads.spans, validation, deadline).await,
         }
@@ -361,11 +362,11 @@ impl Job {
     /// timestamp.
     async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
-        let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
+        let at = match self.job.reads.fresh_ts.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
             Some(ts) => ts,
             None => client.timestamp().await?,
         };
-        if !client.has(Planted::ValidateAfterDecision) {
+        if !client.has_planted_bug(Planted::ValidateAfterDecision) {
             self.validate(at, false, deadline).await?;
         }
         Ok(at)
@@ -380,10 +381,10 @@ impl Job {
     }
 
     /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
-    async fn head(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
-        let route = self.job.client.locate(&self.keys[run.start].key, deadline).await?;
+    async fn first_batch(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
+        let route = self.job.client.locate(&self.mutations[run.start].key, deadline).await?;
         let (mut end, mut bytes) = (run.start, 0);
-        for mutation in &self.keys[run.clone()] {
+        for mutation in &self.mutations[run.clone()] {
             bytes += mutation.key.len() + mutation.value.len() + mutation.history.len();
             bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());
             let fits = bytes <= MAX_REQUEST_BYTES && end - run.start < MAX_REQUEST_KEYS;
@@ -396,10 +397,14 @@ impl Job {
     }
 
     /// Splits the range of mutations `run` into parts that each fit into one request to one region.
-    async fn cut(&self, mut run: MutationRange, deadline: Deadline) -> Result<Vec<MutationRange>, Error> {
+    async fn split_into_batches(
+        &self,
+        mut run: MutationRange,
+        deadline: Deadline,
+    ) -> Result<Vec<MutationRange>, Error> {
         let mut runs = Vec::new();
         while !run.is_empty() {
-            let (_, head) = self.head(&run, deadline).await?;
+            let (_, head) = self.first_batch(&run, deadline).await?;
             run.start = head.end;
             runs.push(head);
         }
@@ -410,8 +415,8 @@ impl Job {
     ///
     /// If the prewrite also validates serializable reads (`has_reads`), the bound is at most a few seconds ahead. Even
     /// if the response is lost, the client then knows by when the transaction must have committed, if at all.
-    fn bound(&self, has_reads: bool) -> Option<Timestamp> {
-        let horizon = has_reads.then(|| commit_horizon(self.job.floor));
+    fn max_commit_ts(&self, has_reads: bool) -> Option<Timestamp> {
+        let horizon = has_reads.then(|| max_commit_ts(self.job.commit_ts_floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
     }
 
@@ -424,9 +429,9 @@ impl Job {
         patience: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
-        let (route, head) = self.head(&run, deadline).await?;
+        let (route, head) = self.first_batch(&run, deadline).await?;
         if head != run {
-            return Ok(Event::Split(id, self.cut(run, deadline).await?));
+            return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
         let reads = match protocol == Protocol::OnePc && validated.is_none() {
             true => self.job.reads.spans.as_slice(),
@@ -438,16 +443,16 @@ impl Job {
         let asynchronous = protocol == Protocol::Async;
         let lists_others = asynchronous && run.start == 0;
         let secondaries =
-            if lists_others { self.keys[1..].iter().map(|m| m.key.clone()).collect() } else { Vec::new() };
+            if lists_others { self.mutations[1..].iter().map(|m| m.key.clone()).collect() } else { Vec::new() };
         let request = PrewriteRequest {
-            mutations: self.keys[run].to_vec(),
+            mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
             start_ts: self.job.start_ts.0,
             ttl_ms: self.job.ttl.as_millis() as u64,
-            min_commit_ts: validated.map_or(self.job.floor, |_| self.job.reads.newest).0,
-            max_commit_ts: self.bound(!reads.is_empty()).map_or(0, |bound| bound.0),
+            min_commit_ts: validated.map_or(self.job.commit_ts_floor, |_| self.job.reads.max_locked_commit_ts).0,
+            max_commit_ts: self.max_commit_ts(!reads.is_empty()).map_or(0, |bound| bound.0),
             try_one_pc: protocol == Protocol::OnePc,
-            txn_size: self.keys.len() as u64,
+            txn_size: self.mutations.len() as u64,
             async_commit: asynchronous,
             secondaries,
             reads: reads.iter().map(Into::into).collect(),
@@ -455,11 +460,11 @@ impl Job {
             validated_ts: validated.map_or(0, |ts| ts.0),
             only_above_floor: self.job.only_above_floor,
             leader_takes_floor: self.job.leader_takes_floor,
-            newest_reads: self.job.known.get(&route.store).copied(),
+            newest_reads: self.job.known_reads.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
-        let attempt = self.job.client.attempt(&route, Body::Prewrite(request), patience, deadline).await;
-        let reply = match self.unanswered(id, attempt)? {
+        let attempt = self.job.client.send_once(&route, Body::Prewrite(request), patience, deadline).await;
+        let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
         };
@@ -470,7 +475,10 @@ impl Job {
             return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
         }
         match response.errors.into_iter().next().map(KeyErrorClass::from) {
-            None if asynchronous && response.undecided && !self.job.client.has(Planted::FallbackLockAsAsync) => {
+            None if asynchronous
+                && response.undecided
+                && !self.job.client.has_planted_bug(Planted::FallbackLockAsAsync) =>
+            {
                 Ok(Event::Undecided(id))
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
@@ -482,7 +490,7 @@ impl Job {
             // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
             // conflict.
             Some(KeyErrorClass::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
-            Some(refusal) => Err(unexpected(refusal)),
+            Some(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
@@ -494,13 +502,13 @@ impl Job {
         patience: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
-        let (route, head) = self.head(&run, deadline).await?;
+        let (route, head) = self.first_batch(&run, deadline).await?;
         if head != run {
-            return Ok(Event::Split(id, self.cut(run, deadline).await?));
+            return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
         let body = self.commit_body(&run, commit_ts);
-        let attempt = self.job.client.attempt(&route, body, patience, deadline).await;
-        let reply = match self.unanswered(id, attempt)? {
+        let attempt = self.job.client.send_once(&route, body, patience, deadline).await;
+        let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
         };
@@ -508,13 +516,13 @@ impl Job {
             None => Ok(Event::Committed(id)),
             Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
             Some(KeyErrorClass::TxnNotFound) => Err(Error::Aborted),
-            Some(refusal) => Err(unexpected(refusal)),
+            Some(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
     fn commit_body(&self, run: &MutationRange, commit_ts: Timestamp) -> Body {
         Body::Commit(CommitRequest {
-            keys: self.keys[run.clone()].iter().map(|m| m.key.clone()).collect(),
+            keys: self.mutations[run.clone()].iter().map(|m| m.key.clone()).collect(),
             start_ts: self.job.start_ts.0,
             commit_ts: commit_ts.0,
             primary: self.primary().clone(),
@@ -523,21 +531,21 @@ impl Job {
 
     /// Returns the store's reply to the request `id`. If there was no reply, returns an `Event` that makes the commit
     /// retry the request. Fails if a retry cannot help.
-    fn unanswered(&self, id: SendId, attempt: Attempt) -> Result<Result<Reply, Event>, Error> {
+    fn reply_or_retry_event(&self, id: SendId, attempt: AttemptOutcome) -> Result<Result<Reply, Event>, Error> {
         match attempt {
-            Attempt::Answer(reply) => Ok(Ok(reply)),
-            Attempt::Again { pause, why } => {
+            AttemptOutcome::Answer(reply) => Ok(Ok(reply)),
+            AttemptOutcome::Again { pause, why } => {
                 tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is routed again");
                 Ok(Err(Event::Again(id, pause.unwrap_or_default())))
             }
-            Attempt::Lost(reason) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
+            AttemptOutcome::Lost(reason) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
                 Err(Error::Unavailable(reason))
             }
-            Attempt::Lost(reason) => {
+            AttemptOutcome::Lost(reason) => {
                 tracing::debug!(start_ts = %self.job.start_ts, why = reason, "request of a commit is repeated");
                 Ok(Err(Event::Lost(id)))
             }
-            Attempt::Failed(error) => Err(error),
+            AttemptOutcome::Failed(error) => Err(error),
         }
     }
 
@@ -553,7 +561,7 @@ impl Job {
 
     /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
     async fn roll_back_run(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
-        let keys: Vec<Bytes> = self.keys[run.clone()].iter().map(|m| m.key.clone()).collect();
+        let keys: Vec<Bytes> = self.mutations[run.clone()].iter().map(|m| m.key.clone()).collect();
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
         let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
         let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
@@ -562,16 +570,16 @@ impl Job {
         if response.committed_ts != 0 {
             return Ok(Some(Timestamp(response.committed_ts)));
         }
-        response.error.map_or(Ok(None), |error| Err(unexpected(KeyErrorClass::from(error))))
+        response.error.map_or(Ok(None), |error| Err(unexpected_key_error(KeyErrorClass::from(error))))
     }
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
+    fn spawn_cleanup(&self, task: BoxFuture<'static, ()>) {
         let spawn = &self.job.client.inner.spawn;
-        if self.keys.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
+        if self.mutations.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
 
-    fn roll_back(self: &Arc<Self>, runs: Vec<MutationRange>) {
+    fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
         let job = self.clone();
         let task = async move {
             let deadline = job.job.client.deadline();
@@ -583,19 +591,19 @@ impl Job {
                 }
             }
         };
-        self.spawn(task.boxed());
+        self.spawn_cleanup(task.boxed());
     }
 
     async fn roll_back_all(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
-        for part in self.cut(run, deadline).await? {
+        for part in self.split_into_batches(run, deadline).await? {
             self.roll_back_run(&part, deadline).await?;
         }
         Ok(())
     }
 
-    fn commit_rest(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
+    fn spawn_commit_secondaries(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
         if self.job.client.inner.config.plant.has(Planted::DropSecondaryCommit) {
-            return self.roll_back(runs);
+            return self.spawn_rollback(runs);
         }
         let job = self.clone();
         let task = async move {
@@ -605,18 +613,18 @@ impl Job {
                 tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
             }
         };
-        self.spawn(task.boxed());
+        self.spawn_cleanup(task.boxed());
     }
 
     async fn commit_runs(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
         let deadline = self.job.client.deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
-            parts.extend(self.cut(run, deadline).await?);
+            parts.extend(self.split_into_batches(run, deadline).await?);
         }
         let commits = parts.into_iter().map(|part| self.commit_all(part, commit_ts, deadline));
-        let mut commits = stream::iter(commits).buffer_unordered(self.parallel());
-        while let Some(done) = next(&mut commits).await {
+        let mut commits = stream::iter(commits).buffer_unordered(self.max_parallelism());
+        while let Some(done) = next_completed(&mut commits).await {
             done?;
         }
         Ok(())
@@ -626,12 +634,12 @@ impl Job {
     async fn commit_all(&self, mut run: MutationRange, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {
-            let (route, head) = self.head(&run, deadline).await?;
+            let (route, head) = self.first_batch(&run, deadline).await?;
             let body = self.commit_body(&head, commit_ts);
-            let attempt = self.job.client.attempt(&route, body, backoff.patience(), deadline).await;
+            let attempt = self.job.client.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.job.client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             if let Some(refusal) = commit_refusal(reply)? {
-                return Err(unexpected(refusal));
+                return Err(unexpected_key_error(refusal));
             }
             run.start = head.end;
         }
@@ -649,7 +657,7 @@ impl Job {
                 Body::HeartbeatTxn(HeartbeatTxnRequest {
                     primary: self.primary().clone(),
                     start_ts: self.job.start_ts.0,
-                    ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.keys.len()).as_millis() as u64,
+                    ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.mutations.len()).as_millis() as u64,
                 })
             };
             if let Err(error) = client.call(self.primary(), deadline, request).await {

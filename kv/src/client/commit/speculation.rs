@@ -83,19 +83,23 @@ impl Txn {
             return None;
         }
         let request = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
-        let reply = client.ask_own(&route, request, client.deadline()).await?;
+        let reply = client.read_local_follower(&route, request, client.deadline()).await?;
         let Some(kv_response::Body::Get(mut response)) = reply.response.body else { return None };
         let (pair, mut state) = (response.pairs.pop()?, self.state().ok()?);
-        if state.speculative.is_some() || state.reads.is_some() || !state.locks.is_empty() || state.spilled.is_some() {
+        if state.speculative_read.is_some()
+            || state.reads.is_some()
+            || !state.locks.is_empty()
+            || state.spill_state.is_some()
+        {
             return None;
         }
-        state.speculative = Some(SpeculativeRead { key: key.clone(), commit_ts: Timestamp(response.commit_ts) });
+        state.speculative_read = Some(SpeculativeRead { key: key.clone(), commit_ts: Timestamp(response.commit_ts) });
         Some(pair.value)
     }
 
     /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors
     /// may be due to a stale value.
     pub fn is_speculative(&self) -> bool {
-        self.inner.state.lock().speculative.is_some()
+        self.inner.state.lock().speculative_read.is_some()
     }
 }

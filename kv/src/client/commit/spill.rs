@@ -48,17 +48,17 @@ use proto::{
     },
 };
 
-use super::{CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads};
+use super::{CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, SerializableReads};
 use crate::{
     Error, Reply,
     client::{
         Client, CommitOptions,
-        backoff::{Backoff, MANY_KEYS, patience_for},
+        backoff::{Backoff, MANY_KEYS, write_timeout},
         buffer::{self, Buffer, BufferLookup},
         commit,
-        locks::{held_locks::LockToVerify, resolver::LockWait},
-        read::{follower_read::ReadSource, unexpected, wrong_answer},
-        serializable::{read_set::span_of, tracked_reads::TrackedReads},
+        locks::{held_locks::LockToVerify, resolver::LockResolveState},
+        read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+        serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
         txn::{Inner, Txn},
         undo_marks::UndoMark,
     },
@@ -68,17 +68,17 @@ use crate::{
 
 /// The state of a large transaction that has spilled: sent buffered writes to the stores as locks before its commit.
 pub(crate) struct SpillState {
-    hold: Arc<SpilledLocksGuard>,
+    locks_guard: Arc<SpilledLocksGuard>,
     /// The sequence number of the last batch of writes sent to the stores. A rollback to a savepoint takes a number
     /// too.
-    parts: u64,
+    last_batch_number: u64,
     /// The highest generation (write sequence number) that the writes sent to the stores can have.
     generation: u64,
     /// The highest commit timestamp among the row versions that the transaction has locked and then written to the
     /// stores. It must commit above this timestamp.
-    newest: Timestamp,
+    max_locked_commit_ts: Timestamp,
     /// The batch of writes that is being sent to the stores.
-    leaving: Option<Arc<SpillBatch>>,
+    batch_in_flight: Option<Arc<SpillBatch>>,
     /// Receives the result of the background task that sends the batch `leaving`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
@@ -89,10 +89,10 @@ struct SpillBatch {
     buffer: Buffer,
     mutations: Vec<Mutation>,
     /// The keys of this batch that have in-memory row locks. Those are released once the batch is written.
-    locked: Vec<Bytes>,
+    locked_keys: Vec<Bytes>,
     /// The row locks that must stay held until this batch is written. They are verified afterwards.
-    guarded: Vec<LockToVerify>,
-    marks: Vec<u64>,
+    locks_to_verify: Vec<LockToVerify>,
+    live_generations: Vec<u64>,
 }
 
 /// A batch of writes to send to the stores, with the guard that owns the transaction's locks there.
@@ -105,7 +105,7 @@ struct SpilledLocksGuard {
     start_ts: Timestamp,
     started_at: raftstore::Instant,
     /// The total number of keys that the transaction has spilled to the stores.
-    writes: AtomicUsize,
+    spilled_key_count: AtomicUsize,
     primary: Bytes,
     /// The lowest and the highest key sent to the stores for each index, by the index's key prefix. The client does not
     /// remember the single keys, so it commits or rolls back its locks by these ranges.
@@ -113,8 +113,8 @@ struct SpilledLocksGuard {
     /// Whether the primary lock has been written.
     is_primary_written: AtomicBool,
     /// Whether another transaction has removed the primary lock.
-    lost: AtomicBool,
-    settled: AtomicBool,
+    is_primary_lost: AtomicBool,
+    is_resolved: AtomicBool,
 }
 
 /// The spilled writes that a scan sees: those that its transaction made before the scan.
@@ -135,59 +135,59 @@ impl SpillReadView {
 
 impl SpillState {
     /// Looks `key` up in the batch of writes that is being sent to the stores. Ignores writes after `generation`.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
-        self.batch_in_flight().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
+    pub(crate) fn lookup_in_flight(&self, key: &[u8], generation: u64) -> BufferLookup {
+        self.batch_in_flight().map_or(BufferLookup::Unknown, |buffer| buffer.lookup(key, generation))
     }
 
     /// Returns the batch of writes that is being sent to the stores, if there is one.
     pub(crate) fn batch_in_flight(&self) -> Option<&Buffer> {
-        self.leaving.as_ref().map(|part| &part.buffer)
+        self.batch_in_flight.as_ref().map(|part| &part.buffer)
     }
 
     /// Returns a counter that grows whenever a batch of writes has reached the stores and is dropped from the client's
     /// memory.
-    pub(crate) fn parts_left(&self) -> u64 {
-        self.parts - u64::from(self.leaving.is_some())
+    pub(crate) fn finished_batches(&self) -> u64 {
+        self.last_batch_number - u64::from(self.batch_in_flight.is_some())
     }
 
     /// Returns whether keys of `range` may have been spilled.
-    pub(crate) fn touches(&self, range: &KeyRange) -> bool {
-        let extents = self.hold.extents.lock();
+    pub(crate) fn may_overlap(&self, range: &KeyRange) -> bool {
+        let extents = self.locks_guard.extents.lock();
         extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
     }
 
     /// Returns the number of keys spilled to the stores. A key that was in several batches counts once for each.
-    pub(crate) fn writes(&self) -> usize {
-        self.hold.writes.load(Ordering::Relaxed)
+    pub(crate) fn spilled_key_count(&self) -> usize {
+        self.locks_guard.spilled_key_count.load(Ordering::Relaxed)
     }
 }
 
 impl Inner {
     fn own_writes(&self, generation: u64) -> Option<OwnWrites> {
         let start_ts = self.start_ts.0;
-        self.state.lock().spilled.is_some().then_some(OwnWrites { start_ts, generation })
+        self.state.lock().spill_state.is_some().then_some(OwnWrites { start_ts, generation })
     }
 }
 
 impl Txn {
     /// Returns whether some of the transaction's writes may have been spilled to the stores.
     pub fn has_spilled(&self) -> bool {
-        self.inner.state.lock().spilled.is_some()
+        self.inner.state.lock().spill_state.is_some()
     }
 
     /// Returns a counter that grows whenever writes are moved from the client's memory to the stores. If it is
     /// unchanged between two calls, all writes made in between are still in memory.
     pub fn spill_count(&self) -> u64 {
-        self.inner.state.lock().spilled.as_ref().map_or(0, SpillState::parts_left)
+        self.inner.state.lock().spill_state.as_ref().map_or(0, SpillState::finished_batches)
     }
 
     /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
     pub(in crate::client) fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
-        let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spilled, keys.first(), keys.last())
+        let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spill_state, keys.first(), keys.last())
         else {
             return false;
         };
-        spilled.hold.extents.lock().values().any(|(first, last)| last >= low && first <= high)
+        spilled.locks_guard.extents.lock().values().any(|(first, last)| last >= low && first <= high)
     }
 
     pub(crate) fn own_writes(&self) -> Option<OwnWrites> {
@@ -200,7 +200,10 @@ impl Txn {
         let config = &self.inner.client.inner.config;
         let (full, flushes, lost) = {
             let state = self.state()?;
-            let lost = state.spilled.as_ref().is_some_and(|spilled| spilled.hold.lost.load(Ordering::SeqCst));
+            let lost = state
+                .spill_state
+                .as_ref()
+                .is_some_and(|spilled| spilled.locks_guard.is_primary_lost.load(Ordering::SeqCst));
             (
                 state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows,
                 state.buffer.len() >= config.flush_keys,
@@ -213,7 +216,7 @@ impl Txn {
         }
         match (full, flushes) {
             (true, _) => self.spill().await,
-            (false, true) => Box::pin(self.flush()).await,
+            (false, true) => Box::pin(self.spill_in_background()).await,
             (false, false) => Ok(()),
         }
     }
@@ -255,18 +258,18 @@ impl Txn {
     /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
     pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let _one = self.inner.spilling.lock().await;
-            while self.advance_parts().await?.is_some() {}
+            let _one = self.inner.spill_mutex.lock().await;
+            while self.advance_batch().await?.is_some() {}
             Ok(())
         })
     }
 
     /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
-    async fn flush(&self) -> Result<(), Error> {
-        let _one = self.inner.spilling.lock().await;
-        let Some((part, hold)) = self.advance_parts().await? else { return Ok(()) };
+    async fn spill_in_background(&self) -> Result<(), Error> {
+        let _one = self.inner.spill_mutex.lock().await;
+        let Some((part, hold)) = self.advance_batch().await? else { return Ok(()) };
         let (mut sender, result) = oneshot::channel();
-        if let Some(spilled) = &mut self.state()?.spilled {
+        if let Some(spilled) = &mut self.state()?.spill_state {
             spilled.flush = Some(result);
         }
         let task = async move {
@@ -282,10 +285,10 @@ impl Txn {
 
     /// Waits until the previous batch of writes has reached the stores, then turns the write buffer into the next
     /// batch. An error ends the transaction.
-    async fn advance_parts(&self) -> Result<Option<InFlightSpill>, Error> {
-        self.finish_part().await?;
+    async fn advance_batch(&self) -> Result<Option<InFlightSpill>, Error> {
+        self.finish_batch().await?;
         let has_covered = self.state()?.buffer.has_covered();
-        self.next_part(match has_covered {
+        self.prepare_batch(match has_covered {
             true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
             false => self.inner.start_ts,
         })
@@ -293,53 +296,62 @@ impl Txn {
 
     /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. `now`
     /// becomes the timestamp of the write conflict check for index entries (`Txn::put_covered`).
-    fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
+    fn prepare_batch(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
         if state.locks.len() > self.inner.client.inner.config.spill_rows {
-            let rows: Vec<Bytes> = state.locks.exclusive().cloned().collect();
+            let rows: Vec<Bytes> = state.locks.exclusive_keys().cloned().collect();
             rows.into_iter().try_for_each(|key| state.buffer.lock(key))?;
         }
         if state.buffer.is_empty() {
             return Ok(None);
         }
-        let buffer = state.buffer.split();
-        let mut mutations = buffer.spilled();
-        buffer::cover_up_to(&mut mutations, now);
-        let spilled = match &mut state.spilled {
+        let buffer = state.buffer.take_for_spill();
+        let mut mutations = buffer.to_spill_mutations();
+        buffer::set_covered_check_ts(&mut mutations, now);
+        let spilled = match &mut state.spill_state {
             Some(spilled) => spilled,
             none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
-        spilled.hold.reach(&mutations);
+        spilled.locks_guard.widen_key_bounds(&mutations);
         let (trusting, mut locked, mut guarded) =
-            (self.inner.client.has(Planted::TrustRowLocks), Vec::new(), Vec::new());
+            (self.inner.client.has_planted_bug(Planted::TrustRowLocks), Vec::new(), Vec::new());
         for Mutation { key, seen_ts, .. } in &mut mutations {
-            let Some(seen) = state.locks.version(key) else { continue };
+            let Some(seen) = state.locks.commit_ts_at_lock(key) else { continue };
             *seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
-            spilled.newest = spilled.newest.max(seen);
+            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen);
             locked.push(key.clone());
-            if state.guarded.remove(key) || state.guard_spills {
-                guarded.push(state.locks.proof(key));
+            if state.guarded_keys.remove(key) || state.guard_spills {
+                guarded.push(state.locks.lock_to_verify(key));
             }
         }
         if let Some(reads) = &mut state.reads {
             let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
             mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
         }
-        spilled.parts += 1;
+        spilled.last_batch_number += 1;
         spilled.generation = buffer.next_generation();
-        spilled.hold.writes.fetch_add(mutations.len(), Ordering::Relaxed);
-        let marks = buffer.marks();
-        let part = Arc::new(SpillBatch { number: spilled.parts, buffer, mutations, locked, guarded, marks });
-        spilled.leaving = Some(part.clone());
-        Ok(Some((part, spilled.hold.clone())))
+        spilled.locks_guard.spilled_key_count.fetch_add(mutations.len(), Ordering::Relaxed);
+        let marks = buffer.live_generations();
+        let part = Arc::new(SpillBatch {
+            number: spilled.last_batch_number,
+            buffer,
+            mutations,
+            locked_keys: locked,
+            locks_to_verify: guarded,
+            live_generations: marks,
+        });
+        spilled.batch_in_flight = Some(part.clone());
+        Ok(Some((part, spilled.locks_guard.clone())))
     }
 
     /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
     /// background task is sending the batch, this call sends it. An error ends the transaction.
-    async fn finish_part(&self) -> Result<(), Error> {
-        let (part, hold, flush) = match &mut self.state()?.spilled {
-            Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
+    async fn finish_batch(&self) -> Result<(), Error> {
+        let (part, hold, flush) = match &mut self.state()?.spill_state {
+            Some(SpillState { locks_guard: hold, batch_in_flight: Some(part), flush, .. }) => {
+                (part.clone(), hold.clone(), flush.take())
+            }
             _ => return Ok(()),
         };
         let result = match flush {
@@ -349,35 +361,37 @@ impl Txn {
         result.inspect_err(|_| self.rollback())?;
         let released = {
             let mut state = self.state()?;
-            if let Some(spilled) = &mut state.spilled {
-                spilled.leaving = None;
+            if let Some(spilled) = &mut state.spill_state {
+                spilled.batch_in_flight = None;
             }
-            state.locks.take_all(&part.locked)
+            state.locks.take_keys(&part.locked_keys)
         };
-        self.inner.client.rows_released(self.inner.start_ts, released).await;
+        self.inner.client.release_rows_and_wait(self.inner.start_ts, released).await;
         Ok(())
     }
 
     /// Undoes the spilled writes of generations after `keep`, for a rollback to a savepoint.
-    pub(crate) async fn drop_spilled(&self, keep: u64) -> Result<(), Error> {
-        let _one = self.inner.spilling.lock().await;
+    pub(crate) async fn roll_back_spilled(&self, keep: u64) -> Result<(), Error> {
+        let _one = self.inner.spill_mutex.lock().await;
         // Finish the spill in progress first, or its writes could arrive after the rollback.
-        self.finish_part().await?;
-        let Some((hold, spill)) = self.drop_part(keep)? else { return Ok(()) };
+        self.finish_batch().await?;
+        let Some((hold, spill)) = self.prepare_spill_rollback(keep)? else { return Ok(()) };
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
     /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
     /// (generation) of the last write to keep. Returns the guard of the stored locks and a new request number, or
     /// `None` if no later write was sent.
-    fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
+    fn prepare_spill_rollback(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
-        let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
-        if self.inner.client.has(Planted::KeepRolledBackSpill) {
+        let Some(spilled) = state.spill_state.as_mut().filter(|spilled| spilled.generation > keep) else {
+            return Ok(None);
+        };
+        if self.inner.client.has_planted_bug(Planted::KeepRolledBackSpill) {
             return Ok(None);
         }
-        spilled.parts += 1;
-        Ok(Some((spilled.hold.clone(), spilled.parts)))
+        spilled.last_batch_number += 1;
+        Ok(Some((spilled.locks_guard.clone(), spilled.last_batch_number)))
     }
 
     /// Commits a transaction that has already sent all its writes to the stores as locks. Commits the primary key, and
@@ -390,18 +404,21 @@ impl Txn {
         options: CommitOptions,
     ) -> BoxFuture<'a, Result<Timestamp, Error>> {
         Box::pin(async move {
-            let (hold, floor) = (&spilled.hold, self.inner.client.timestamp().await?);
-            let newest = spilled.newest;
+            let (hold, floor) = (&spilled.locks_guard, self.inner.client.timestamp().await?);
+            let newest = spilled.max_locked_commit_ts;
             if let Some(tracked) = &mut tracked {
                 for (first, last) in hold.extents.lock().values() {
-                    tracked.spilled.add(&KeyRange::new(first.clone(), span_of(last).end));
+                    tracked.spilled_writes.add(&KeyRange::new(first.clone(), prefix_range(last).end));
                 }
             }
-            let reads = Reads { newest, ..Reads::new(self, tracked, &[], &proven) };
+            let reads = SerializableReads {
+                max_locked_commit_ts: newest,
+                ..SerializableReads::new(self, tracked, &[], &proven)
+            };
             let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
             let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
             let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
-            hold.settled.store(true, Ordering::SeqCst);
+            hold.is_resolved.store(true, Ordering::SeqCst);
             hold.clone().resolve_later(committed);
             Ok(committed)
         })
@@ -414,13 +431,13 @@ impl SpillState {
         let hold = Arc::new(SpilledLocksGuard {
             client: client.clone(),
             start_ts,
-            started_at: txn.inner.begun,
-            writes: AtomicUsize::new(0),
+            started_at: txn.inner.started_at,
+            spilled_key_count: AtomicUsize::new(0),
             primary: primary.clone(),
             extents: Mutex::default(),
             is_primary_written: AtomicBool::new(false),
-            lost: AtomicBool::new(false),
-            settled: AtomicBool::new(false),
+            is_primary_lost: AtomicBool::new(false),
+            is_resolved: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&hold);
         let (clock, pause) = (client.inner.clock.clone(), client.inner.config.lock_ttl / 3);
@@ -432,13 +449,20 @@ impl SpillState {
             }
         };
         client.inner.spawn.spawn(keep.boxed());
-        SpillState { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, leaving: None, flush: None }
+        SpillState {
+            locks_guard: hold,
+            last_batch_number: 0,
+            generation: 0,
+            max_locked_commit_ts: Timestamp::ZERO,
+            batch_in_flight: None,
+            flush: None,
+        }
     }
 }
 
 impl SpilledLocksGuard {
     /// Widens the per-index key ranges in `extents`, so that they include the keys of the sorted `mutations`.
-    fn reach(&self, mutations: &[Mutation]) {
+    fn widen_key_bounds(&self, mutations: &[Mutation]) {
         fn index_of(key: &[u8]) -> &[u8] {
             &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
         }
@@ -453,7 +477,7 @@ impl SpilledLocksGuard {
 
     /// Returns how long the transaction's stored locks live without a heartbeat, in milliseconds.
     fn ttl_ms(&self) -> u64 {
-        self.client.inner.config.lock_ttl_for(self.writes.load(Ordering::Relaxed)).as_millis() as u64
+        self.client.inner.config.lock_ttl_for(self.spilled_key_count.load(Ordering::Relaxed)).as_millis() as u64
     }
 
     fn ranges(&self) -> Vec<KeyRange> {
@@ -469,19 +493,19 @@ impl SpilledLocksGuard {
             self.prewrite(part, &part.mutations[at..=at]).await?;
         }
         let all: Vec<BoxFuture<'_, Result<(), Error>>> =
-            cut(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
+            split_into_requests(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
         stream::iter(all).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
         self.is_primary_written.store(true, Ordering::SeqCst);
-        if part.guarded.is_empty() {
+        if part.locks_to_verify.is_empty() {
             return Ok(());
         }
-        self.client.check_rows(self.start_ts, part.guarded.clone(), self.client.deadline()).await
+        self.client.check_rows(self.start_ts, part.locks_to_verify.clone(), self.client.deadline()).await
     }
 
     /// Prewrites `mutations`, a sorted slice of the batch `part`, with one request for each region.
     async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
-        let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
+        let (mut backoff, mut wait) = (Backoff::ROUTING, LockResolveState::for_bulk_write());
         let mut deadline = client.deadline();
         while let Some(first) = mutations.first() {
             let route = client.locate(&first.key, deadline).await?;
@@ -492,15 +516,15 @@ impl SpilledLocksGuard {
                 start_ts: self.start_ts.0,
                 ttl_ms: client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
                 spill: part.number,
-                marks: part.marks.clone(),
+                marks: part.live_generations.clone(),
                 accepts_partial: true,
                 ..PrewriteRequest::default()
             };
             let attempt = client
-                .attempt(&route, Body::Prewrite(request), patience_for(inside, backoff.patience()), deadline)
+                .send_once(&route, Body::Prewrite(request), write_timeout(inside, backoff.attempt_timeout()), deadline)
                 .await;
             if inside >= MANY_KEYS {
-                deadline = client.renewed(deadline, &attempt, &backoff);
+                deadline = client.renew_deadline(deadline, &attempt, &backoff);
             }
             let Some(reply) = client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
@@ -511,11 +535,11 @@ impl SpilledLocksGuard {
                     mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
                     (backoff, deadline) = (Backoff::ROUTING, client.deadline());
                 }
-                Some(KeyErrorClass::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => client.resolve_or_wait(&lock, &mut wait, deadline).await?,
                 // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
                 // conflict.
                 Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
-                Some(refusal) => return Err(unexpected(refusal)),
+                Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
         Ok(())
@@ -526,7 +550,7 @@ impl SpilledLocksGuard {
             let (start_ts, range) = (self.start_ts.0, Some(range));
             Body::DropGenerations(DropGenerationsRequest { start_ts, keep, spill, range })
         };
-        self.by_range(request, |reply| match reply.response.body {
+        self.send_for_each_range(request, |reply| match reply.response.body {
             Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
             _ => Err(wrong_answer("dropping of generations")),
         })
@@ -539,7 +563,7 @@ impl SpilledLocksGuard {
             let (start_ts, commit_ts, range) = (self.start_ts.0, commit_ts.0, Some(range));
             Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
         };
-        self.by_range(request, |reply| match reply.response.body {
+        self.send_for_each_range(request, |reply| match reply.response.body {
             Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
             _ => Err(wrong_answer("resolve")),
         })
@@ -548,7 +572,7 @@ impl SpilledLocksGuard {
 
     /// Sends `request` for each key range in which the transaction has stored locks. Repeats it, region by region,
     /// until the whole range is processed. `answer` extracts a reply's error and the key to resume at.
-    async fn by_range(
+    async fn send_for_each_range(
         &self,
         request: impl Fn(proto::wire::KeyRange) -> Body,
         answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error>,
@@ -560,7 +584,7 @@ impl SpilledLocksGuard {
                 let (part, reply) = self.client.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
                 let (error, resume) = answer(reply)?;
                 if let Some(error) = error {
-                    return Err(unexpected(KeyErrorClass::from(error)));
+                    return Err(unexpected_key_error(KeyErrorClass::from(error)));
                 }
                 let next = if resume.is_empty() { part.end } else { resume };
                 if next.is_empty() || next >= rest.end {
@@ -600,7 +624,7 @@ impl SpilledLocksGuard {
                 // The primary lock is missing. If it had been written before this heartbeat began (`stood`), another
                 // transaction has rolled it back. Otherwise its prewrite may still be in flight.
                 Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
-                    self.lost.fetch_or(stood, Ordering::SeqCst);
+                    self.is_primary_lost.fetch_or(stood, Ordering::SeqCst);
                 }
                 _ => {}
             },
@@ -612,7 +636,7 @@ impl SpilledLocksGuard {
 
     /// Tries to roll back the primary key. Returns the commit timestamp if the transaction has already committed, and
     /// zero if it is rolled back.
-    async fn end(&self) -> Result<Timestamp, Error> {
+    async fn roll_back_primary(&self) -> Result<Timestamp, Error> {
         let request =
             || Body::Rollback(RollbackRequest { keys: vec![self.primary.clone()], start_ts: self.start_ts.0 });
         let (_, reply) = self.client.call(&self.primary, self.client.deadline(), request).await?;
@@ -620,7 +644,7 @@ impl SpilledLocksGuard {
             return Err(wrong_answer("rollback"));
         };
         match response.error {
-            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
+            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
             None => Ok(Timestamp(response.committed_ts)),
         }
     }
@@ -628,23 +652,23 @@ impl SpilledLocksGuard {
 
 impl Drop for SpilledLocksGuard {
     fn drop(&mut self) {
-        if self.settled.load(Ordering::SeqCst) {
+        if self.is_resolved.load(Ordering::SeqCst) {
             return;
         }
         let rest = SpilledLocksGuard {
             client: self.client.clone(),
             start_ts: self.start_ts,
             started_at: self.started_at,
-            writes: AtomicUsize::new(0),
+            spilled_key_count: AtomicUsize::new(0),
             primary: self.primary.clone(),
             extents: Mutex::new(std::mem::take(&mut self.extents.lock())),
             is_primary_written: AtomicBool::new(false),
-            lost: AtomicBool::new(true),
-            settled: AtomicBool::new(true),
+            is_primary_lost: AtomicBool::new(true),
+            is_resolved: AtomicBool::new(true),
         };
         let spawn = self.client.inner.spawn.clone();
         let task = async move {
-            let ended = match rest.end().await {
+            let ended = match rest.roll_back_primary().await {
                 Ok(outcome) => rest.resolve(outcome).await,
                 Err(error) => Err(error),
             };
@@ -659,7 +683,7 @@ impl Drop for SpilledLocksGuard {
 }
 
 /// Splits mutations into groups that each fit into one request, ignoring region boundaries.
-fn cut(mutations: &[Mutation]) -> Vec<&[Mutation]> {
+fn split_into_requests(mutations: &[Mutation]) -> Vec<&[Mutation]> {
     let size = |mutation: &Mutation| {
         let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();
         mutation.key.len() + mutation.value.len() + mutation.history.len() + earlier

@@ -10,10 +10,10 @@ use crate::row_locks::LockScope;
 
 /// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]
-pub(crate) struct HeldRows {
+pub(crate) struct HeldRowLocks {
     /// The lock state of each row, by key. The iteration order differs between runs, so methods that list keys sort
     /// them.
-    rows: HashMap<Bytes, HeldRow>,
+    rows: HashMap<Bytes, HeldRowLock>,
     /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
     requested_count: usize,
@@ -41,33 +41,33 @@ pub(crate) struct Downgrade {
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
-    pub(crate) place: Option<LockScope>,
+    pub(crate) scope: Option<LockScope>,
     /// Set if `key` stands for a pack (many shared row locks held as one): the key range of the packed rows.
     pub(crate) pack: Option<Box<KeyRange>>,
 }
 
 #[derive(Debug)]
-struct HeldRow {
+struct HeldRowLock {
     mode: RowLockMode,
     /// The commit timestamp of the row's newest version when it was locked. `None` until the lock is granted.
-    seen: Option<Timestamp>,
+    commit_ts_at_lock: Option<Timestamp>,
     /// The region and Raft term in which the lock was first granted. A later grant does not update this, because the
     /// lock may have been lost between the two grants.
-    place: Option<LockScope>,
+    scope: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
     /// The sequence number of the row's first lock request, among all lock requests of the transaction.
-    at: usize,
+    request_index: usize,
 }
 
-impl HeldRows {
+impl HeldRowLocks {
     /// Records that locks on `keys` are being requested from `store`.
-    pub(crate) fn ask(&mut self, keys: &[Bytes], mode: RowLockMode, store: StoreId) {
+    pub(crate) fn record_request(&mut self, keys: &[Bytes], mode: RowLockMode, store: StoreId) {
         for key in keys {
             match self.rows.get_mut(key) {
                 Some(row) => {
                     row.store = store;
-                    if row.seen.is_some() && mode > row.mode {
+                    if row.commit_ts_at_lock.is_some() && mode > row.mode {
                         self.upgrades.insert((key.clone(), row.mode), self.requested_count);
                         self.requested_count += 1;
                     }
@@ -75,7 +75,10 @@ impl HeldRows {
                 None => {
                     let at = self.requested_count;
                     self.requested_count += 1;
-                    self.rows.insert(key.clone(), HeldRow { mode, seen: None, place: None, store, at });
+                    self.rows.insert(
+                        key.clone(),
+                        HeldRowLock { mode, commit_ts_at_lock: None, scope: None, store, request_index: at },
+                    );
                     self.order.insert(at, key.clone());
                 }
             }
@@ -86,27 +89,27 @@ impl HeldRows {
     ///
     /// Returns `false` if the transaction had locked the row before and the row has changed since, which means that the
     /// lock was lost. A KEY SHARE lock is exempt, because it lets other transactions update the row.
-    pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
+    pub(crate) fn record_grant(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
-        row.place.get_or_insert(place);
+        row.scope.get_or_insert(place);
         if row.mode == RowLockMode::KeyShare {
-            (row.mode, row.seen) = (mode.max(row.mode), Some(seen));
+            (row.mode, row.commit_ts_at_lock) = (mode.max(row.mode), Some(seen));
             return true;
         }
         row.mode = row.mode.max(mode);
-        *row.seen.get_or_insert(seen) == seen
+        *row.commit_ts_at_lock.get_or_insert(seen) == seen
     }
 
     /// Forgets a row whose lock was requested but not granted.
-    pub(crate) fn forget(&mut self, key: &Bytes) {
-        if self.rows.get(key).is_some_and(|row| row.seen.is_none()) {
+    pub(crate) fn cancel_request(&mut self, key: &Bytes) {
+        if self.rows.get(key).is_some_and(|row| row.commit_ts_at_lock.is_none()) {
             self.remove(key);
         }
     }
 
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.rows.remove(key)?;
-        self.order.remove(&row.at);
+        self.order.remove(&row.request_index);
         self.packs.remove(key);
         if !self.upgrades.is_empty() {
             let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
@@ -119,8 +122,8 @@ impl HeldRows {
 
     /// Returns the commit timestamp that the row had when it was locked. Returns `None` unless it is locked in `mode`
     /// or a stronger one.
-    pub(crate) fn seen(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
-        self.rows.get(key).filter(|row| row.mode >= mode)?.seen
+    pub(crate) fn commit_ts_if_held_in(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
+        self.rows.get(key).filter(|row| row.mode >= mode)?.commit_ts_at_lock
     }
 
     /// Returns the mode in which a row is locked or requested.
@@ -129,18 +132,18 @@ impl HeldRows {
     }
 
     /// Returns the commit timestamp that the row had when it was locked, or `None` if it is not locked in any mode.
-    pub(crate) fn version(&self, key: &Bytes) -> Option<Timestamp> {
-        self.rows.get(key)?.seen
+    pub(crate) fn commit_ts_at_lock(&self, key: &Bytes) -> Option<Timestamp> {
+        self.rows.get(key)?.commit_ts_at_lock
     }
 
     /// Returns the highest commit timestamp that any of the rows had when it was locked, or zero if none is locked.
-    pub(crate) fn newest(&self) -> Timestamp {
-        self.rows.values().filter_map(|row| row.seen).max().unwrap_or(Timestamp::ZERO)
+    pub(crate) fn max_locked_commit_ts(&self) -> Timestamp {
+        self.rows.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Returns the number of lock requests so far. Pass it to [`HeldRows::take_since`] to get the locks requested after
+    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_since`] to get the locks requested after
     /// this point.
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn request_count(&self) -> usize {
         self.requested_count
     }
 
@@ -148,7 +151,7 @@ impl HeldRows {
     /// grouped by store, where the caller must release them.
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
-        self.take_all(&keys)
+        self.take_keys(&keys)
     }
 
     /// Undoes the lock upgrades made since `place`, an earlier result of `count`, for a rollback to a savepoint.
@@ -181,14 +184,14 @@ impl HeldRows {
 
     /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `count`. Returns the
     /// removed keys, grouped by store.
-    pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
+    pub(crate) fn take_keys_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
+        let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.request_index >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
-        self.take_all(&keys)
+        self.take_keys(&keys)
     }
 
     /// Removes the held or requested locks on `keys`, and returns their keys grouped by store.
-    pub(crate) fn take_all<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
+    pub(crate) fn take_keys<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
         let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
             if let Some(store) = self.remove(key) {
@@ -204,24 +207,24 @@ impl HeldRows {
     }
 
     /// Returns the rows that are locked in NO KEY UPDATE or a stronger mode.
-    pub(crate) fn exclusive(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn exclusive_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.granted_rows().filter(|(_, row)| row.mode >= RowLockMode::NoKeyUpdate).map(|(key, _)| key)
     }
 
     /// The rows that are locked, in key order.
-    fn granted_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRow)> {
-        let mut rows = Vec::from_iter(self.rows.iter().filter(|(_, row)| row.seen.is_some()));
+    fn granted_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRowLock)> {
+        let mut rows = Vec::from_iter(self.rows.iter().filter(|(_, row)| row.commit_ts_at_lock.is_some()));
         rows.sort_unstable_by_key(|(key, _)| *key);
         rows.into_iter()
     }
 
     /// Returns the SHARE and KEY SHARE locks on existing rows, grouped by mode, region and Raft term. Each group is in
     /// key order, and can be merged into one lock to save memory.
-    pub(crate) fn shared(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
+    pub(crate) fn shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
             if let Some(place) =
-                row.place.filter(|_| row.mode <= RowLockMode::Share && row.seen > Some(Timestamp::ZERO))
+                row.scope.filter(|_| row.mode <= RowLockMode::Share && row.commit_ts_at_lock > Some(Timestamp::ZERO))
             {
                 let group = groups.entry((row.mode, place.region, place.term)).or_insert((row.mode, place, Vec::new()));
                 group.2.push(key.clone());
@@ -236,33 +239,34 @@ impl HeldRows {
 
     /// Returns a new synthetic key (an anchor) whose lock will replace many shared row locks, and records that lock as
     /// requested. `first` is the first of those rows. `owner` goes into the key to make it unique.
-    pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
+    pub(crate) fn request_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor =
             Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.requested_count.to_be_bytes()].concat());
-        if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
-            self.ask(std::slice::from_ref(&anchor), mode, store);
+        if let Some(&HeldRowLock { mode, store, .. }) = self.rows.get(first) {
+            self.record_request(std::slice::from_ref(&anchor), mode, store);
         }
         anchor
     }
 
     /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock counts as being as
     /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
-    pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
+    pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
-        let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());
+        let (oldest, seen) =
+            (rows().map(|row| row.request_index).min(), rows().filter_map(|row| row.commit_ts_at_lock).max());
         let (Some(at), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else { return };
-        self.order.remove(&row.at);
-        (row.at, row.seen, row.place) = (at, seen, Some(place));
+        self.order.remove(&row.request_index);
+        (row.request_index, row.commit_ts_at_lock, row.scope) = (at, seen, Some(place));
         keys.iter().for_each(|key| _ = self.remove(key));
         self.order.insert(at, anchor.clone());
         self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
     }
 
     /// Returns what the commit needs to verify that the lock on `key` was never lost.
-    pub(crate) fn proof(&self, key: &Bytes) -> LockToVerify {
+    pub(crate) fn lock_to_verify(&self, key: &Bytes) -> LockToVerify {
         LockToVerify {
             key: key.clone(),
-            place: self.rows.get(key).and_then(|row| row.place),
+            scope: self.rows.get(key).and_then(|row| row.scope),
             pack: self.packs.get(key).cloned().map(Box::new),
         }
     }
@@ -286,7 +290,7 @@ impl HeldRows {
     }
 
     /// Returns the locked rows, in key order.
-    pub(crate) fn locked(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn locked_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.granted_rows().map(|(key, _)| key)
     }
 
@@ -311,16 +315,16 @@ mod tests {
 
     #[test]
     fn going_back_gives_up_what_was_locked_since() {
-        let mut held_rows = HeldRows::default();
-        held_rows.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
-        assert!(held_rows.granted(&key("a"), RowLockMode::Share, Timestamp(5), PLACE));
-        held_rows.forget(&key("b"));
-        let place = held_rows.count();
-        held_rows.ask(&[key("a"), key("c")], RowLockMode::Update, STORE);
-        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
+        let mut held_rows = HeldRowLocks::default();
+        held_rows.record_request(&[key("a"), key("b")], RowLockMode::Share, STORE);
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::Share, Timestamp(5), PLACE));
+        held_rows.cancel_request(&key("b"));
+        let place = held_rows.request_count();
+        held_rows.record_request(&[key("a"), key("c")], RowLockMode::Update, STORE);
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
         assert_eq!(held_rows.take_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
         assert_eq!(
-            (held_rows.seen(&key("a"), RowLockMode::Update), held_rows.version(&key("b"))),
+            (held_rows.commit_ts_if_held_in(&key("a"), RowLockMode::Update), held_rows.commit_ts_at_lock(&key("b"))),
             (Some(Timestamp(5)), None)
         );
         assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("a")])]));
@@ -329,39 +333,39 @@ mod tests {
 
     #[test]
     fn what_is_retained_is_given_up_alone() {
-        let mut held_rows = HeldRows::default();
-        held_rows.ask(&[key("a"), key("b")], RowLockMode::Share, STORE);
-        held_rows.retain(&[held_rows.proof(&key("b"))]);
+        let mut held_rows = HeldRowLocks::default();
+        held_rows.record_request(&[key("a"), key("b")], RowLockMode::Share, STORE);
+        held_rows.retain(&[held_rows.lock_to_verify(&key("b"))]);
         assert_eq!(held_rows.take_since(0), BTreeMap::from([(STORE, vec![key("b")])]));
     }
 
     #[test]
     fn a_row_whose_key_alone_is_shared_may_change() {
-        let mut held_rows = HeldRows::default();
-        held_rows.ask(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
-        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(6), PLACE));
-        assert!(held_rows.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(7), PLACE));
-        assert_eq!(held_rows.version(&key("a")), Some(Timestamp(7)));
-        assert!(!held_rows.granted(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(8), PLACE));
+        let mut held_rows = HeldRowLocks::default();
+        held_rows.record_request(&[key("a")], RowLockMode::KeyShare, STORE);
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::KeyShare, Timestamp(6), PLACE));
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(7), PLACE));
+        assert_eq!(held_rows.commit_ts_at_lock(&key("a")), Some(Timestamp(7)));
+        assert!(!held_rows.record_grant(&key("a"), RowLockMode::NoKeyUpdate, Timestamp(8), PLACE));
     }
 
     #[test]
     fn a_lock_that_was_lost_in_between_is_noticed() {
-        let mut held_rows = HeldRows::default();
-        held_rows.ask(&[key("a")], RowLockMode::Update, STORE);
-        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
-        assert!(!held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(6), PLACE));
+        let mut held_rows = HeldRowLocks::default();
+        held_rows.record_request(&[key("a")], RowLockMode::Update, STORE);
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
+        assert!(!held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(6), PLACE));
     }
 
     #[test]
     fn a_lock_of_a_later_leader_proves_nothing_about_the_time_before() {
-        let mut held_rows = HeldRows::default();
-        held_rows.ask(&[key("a")], RowLockMode::KeyShare, STORE);
-        assert_eq!(held_rows.proof(&key("a")).place, None);
-        assert!(held_rows.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
+        let mut held_rows = HeldRowLocks::default();
+        held_rows.record_request(&[key("a")], RowLockMode::KeyShare, STORE);
+        assert_eq!(held_rows.lock_to_verify(&key("a")).scope, None);
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
         let later = LockScope { term: Term(6), ..PLACE };
-        assert!(held_rows.granted(&key("a"), RowLockMode::Update, Timestamp(5), later));
-        assert_eq!(held_rows.proof(&key("a")).place, Some(PLACE));
+        assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), later));
+        assert_eq!(held_rows.lock_to_verify(&key("a")).scope, Some(PLACE));
     }
 }

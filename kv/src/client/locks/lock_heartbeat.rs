@@ -29,7 +29,7 @@ pub(crate) struct LockHeartbeat {
 
 impl Client {
     /// Starts to send keep-alives for a transaction's row locks.
-    pub(crate) fn keep_rows(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
+    pub(crate) fn start_lock_heartbeat(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
         let lock_heartbeat = &self.inner.lock_heartbeat;
         lock_heartbeat.owners.lock().insert(start_ts, txn);
         if lock_heartbeat.running.swap(true, Ordering::SeqCst) {
@@ -42,7 +42,7 @@ impl Client {
                 clock.sleep(pause).await;
                 let Some(inner) = inner.upgrade() else { return };
                 let client = Client { inner, trips: None };
-                if !client.keep_all() {
+                if !client.send_lock_heartbeats() {
                     return;
                 }
             }
@@ -51,12 +51,12 @@ impl Client {
     }
 
     /// Stops the keep-alives for a transaction that no longer has row locks.
-    pub(crate) fn stop_keeping(&self, start_ts: Timestamp) {
+    pub(crate) fn stop_lock_heartbeat(&self, start_ts: Timestamp) {
         self.inner.lock_heartbeat.owners.lock().remove(&start_ts);
     }
 
     /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
-    fn keep_all(&self) -> bool {
+    fn send_lock_heartbeats(&self) -> bool {
         let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {
             let mut owners = self.inner.lock_heartbeat.owners.lock();

@@ -31,14 +31,14 @@ impl Txn {
     /// Merges the transaction's shared row locks into compact groups (packs), to save the client's memory. A group
     /// stays unmerged if its store has lost one of the locks, or has no memory for another pack.
     pub(in crate::client) async fn pack_shared_locks(&self) -> Result<(), Error> {
-        let (client, groups) = (self.client(), self.state()?.locks.shared());
+        let (client, groups) = (self.client(), self.state()?.locks.shared_lock_groups());
         for (mode, place, keys) in groups {
             if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
                 reads.add_locked(keys.iter());
             }
             let count = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
             for keys in keys.chunks(count).filter(|keys| keys.len() > 1) {
-                let anchor = self.state()?.locks.ask_anchor(&keys[0], self.start_ts());
+                let anchor = self.state()?.locks.request_anchor(&keys[0], self.start_ts());
                 let request = || {
                     Body::RowLocks(RowLocksRequest {
                         start_ts: self.start_ts().0,
@@ -50,8 +50,8 @@ impl Txn {
                     })
                 };
                 match is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
-                    true => self.state()?.locks.packed(anchor, keys, place),
-                    false => self.state()?.locks.forget(&anchor),
+                    true => self.state()?.locks.replace_with_pack(anchor, keys, place),
+                    false => self.state()?.locks.cancel_request(&anchor),
                 }
             }
         }
@@ -70,7 +70,7 @@ impl Client {
     ) -> Result<(), Error> {
         let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
         let request = |_: KeyRange| {
-            let (action, granted) = (RowLocksAction::Check as i32, anchor.place.map(Into::into));
+            let (action, granted) = (RowLocksAction::Check as i32, anchor.scope.map(Into::into));
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
         loop {

@@ -25,7 +25,7 @@ use crate::{
     client::{
         Client,
         backoff::Backoff,
-        read::{unexpected, wrong_answer},
+        read::{unexpected_key_error, wrong_answer},
         route::Deadline,
     },
     error::KeyErrorClass,
@@ -36,56 +36,62 @@ use crate::{
 pub(in crate::client) const SWEEP: u32 = 1024;
 
 /// The state of one operation's waits for other transactions' locks.
-pub(crate) struct LockWait {
+pub(crate) struct LockResolveState {
     backoff: Backoff,
-    neighbours: u32,
+    max_neighbour_locks: u32,
     /// The timestamp that the operation reads at; `None` for a write.
     read_ts: Option<Timestamp>,
     /// The start timestamps of transactions that are known to commit only above `read_ts`. The read may ignore their
     /// locks.
-    passed: Vec<u64>,
+    bypassed_txns: Vec<u64>,
     /// Whether to fail with a conflict instead of waiting for a large transaction that has written its locks before
     /// COMMIT. Such a transaction may hold them for a long time.
-    yields: bool,
+    yields_to_large_txn: bool,
 }
 
-impl LockWait {
+impl LockResolveState {
     /// Creates the default way to handle blocking locks: resolve them one by one, and wait for running transactions
     /// until the caller's deadline.
     pub(crate) fn on_keys() -> Self {
-        LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
+        LockResolveState {
+            backoff: Backoff::LOCK,
+            max_neighbour_locks: 0,
+            read_ts: None,
+            bypassed_txns: Vec::new(),
+            yields_to_large_txn: false,
+        }
     }
 
-    /// Creates the `LockWait` for clearing all locks of a range. It resolves each transaction's locks in batches.
+    /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in batches.
     pub(crate) fn on_range() -> Self {
-        LockWait { neighbours: SWEEP, ..Self::on_keys() }
+        LockResolveState { max_neighbour_locks: SWEEP, ..Self::on_keys() }
     }
 
-    /// Creates the `LockWait` for a write of a few keys. The write does not wait for a large transaction that has
+    /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that has
     /// written its locks before COMMIT, but fails with a conflict.
-    pub(crate) fn writing_keys() -> Self {
-        LockWait { yields: true, ..Self::on_keys() }
+    pub(crate) fn for_point_write() -> Self {
+        LockResolveState { yields_to_large_txn: true, ..Self::on_keys() }
     }
 
-    /// Creates the lock wait state for a write of many keys. Unlike `writing_keys`, it resolves a blocking
+    /// Creates the lock wait state for a write of many keys. Unlike `for_point_write`, it resolves a blocking
     /// transaction's locks in batches, because that transaction has probably locked the next keys too.
-    pub(crate) fn writing_range() -> Self {
-        LockWait { neighbours: SWEEP, ..Self::writing_keys() }
+    pub(crate) fn for_bulk_write() -> Self {
+        LockResolveState { max_neighbour_locks: SWEEP, ..Self::for_point_write() }
     }
 
     /// Creates the lock wait state for point reads at `read_ts`.
-    pub(crate) fn reading_keys(read_ts: Timestamp) -> Self {
-        LockWait { read_ts: Some(read_ts), ..Self::on_keys() }
+    pub(crate) fn for_point_read(read_ts: Timestamp) -> Self {
+        LockResolveState { read_ts: Some(read_ts), ..Self::on_keys() }
     }
 
     /// Creates the wait state for a scan at `read_ts`.
-    pub(crate) fn reading_range(read_ts: Timestamp) -> Self {
-        LockWait { neighbours: SWEEP, ..Self::reading_keys(read_ts) }
+    pub(crate) fn for_scan(read_ts: Timestamp) -> Self {
+        LockResolveState { max_neighbour_locks: SWEEP, ..Self::for_point_read(read_ts) }
     }
 
     /// Returns the start timestamps of the transactions whose locks the read may ignore.
-    pub(crate) fn passed(&self) -> Vec<u64> {
-        self.passed.clone()
+    pub(crate) fn bypassed_txns(&self) -> Vec<u64> {
+        self.bypassed_txns.clone()
     }
 }
 
@@ -107,23 +113,28 @@ pub(crate) enum TxnOutcome {
 
 impl Client {
     /// Resolves a lock, or waits briefly for its owner. The caller then retries its read or write.
-    pub(crate) fn clear_lock<'a>(
+    pub(crate) fn resolve_or_wait<'a>(
         &'a self,
         lock: &'a LockRecord,
-        wait: &'a mut LockWait,
+        wait: &'a mut LockResolveState,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let reason =
-                || format!("key {} is locked by transaction {}", crate::error::abridged(&lock.key), lock.start_ts);
-            match self.outcome_of(lock, wait.read_ts, deadline).await? {
-                TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
-                TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
+            let reason = || {
+                format!("key {} is locked by transaction {}", crate::error::abbreviate_key(&lock.key), lock.start_ts)
+            };
+            match self.lock_owner_status(lock, wait.read_ts, deadline).await? {
+                TxnOutcome::Committed(commit_ts) => {
+                    self.resolve(lock, commit_ts, wait.max_neighbour_locks, deadline).await
+                }
+                TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.max_neighbour_locks, deadline).await,
                 TxnOutcome::Above => {
-                    wait.passed.push(lock.start_ts);
+                    wait.bypassed_txns.push(lock.start_ts);
                     Ok(())
                 }
-                TxnOutcome::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
+                TxnOutcome::Alive(_) if wait.yields_to_large_txn && lock.spilled => {
+                    Err(Error::Conflict { key: lock.key.clone() })
+                }
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => {
                     self.pause(&mut wait.backoff, Duration::ZERO, deadline, &reason()).await
                 }
@@ -133,7 +144,7 @@ impl Client {
 
     /// Returns the status of the transaction that owns `lock`, and ends the transaction if its TTL has expired. A large
     /// transaction is pushed above `read_ts`.
-    pub(in crate::client) async fn outcome_of(
+    pub(in crate::client) async fn lock_owner_status(
         &self,
         lock: &LockRecord,
         read_ts: Option<Timestamp>,
@@ -141,13 +152,13 @@ impl Client {
     ) -> Result<TxnOutcome, Error> {
         let (start_ts, now) = (Timestamp(lock.start_ts), self.timestamp().await?);
         let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
-        self.ask_primary(&lock.primary, start_ts, now, read_ts, expired, deadline).await
+        self.check_txn_status(&lock.primary, start_ts, now, read_ts, expired, deadline).await
     }
 
     /// Asks the region of a transaction's primary key for the transaction's status. If its TTL has expired at `now`,
     /// this also decides its outcome. With `rollback_if_absent`, the transaction is rolled back if the primary key has
     /// no record of it.
-    pub(crate) async fn ask_primary(
+    pub(crate) async fn check_txn_status(
         &self,
         primary: &Bytes,
         start_ts: Timestamp,
@@ -172,7 +183,7 @@ impl Client {
         if let Some(error) = check.error {
             return match KeyErrorClass::from(error) {
                 KeyErrorClass::TxnNotFound => Ok(TxnOutcome::Absent),
-                other => Err(unexpected(other)),
+                other => Err(unexpected_key_error(other)),
             };
         }
         match check.outcome {
@@ -180,13 +191,13 @@ impl Client {
             Some(Outcome::RolledBack(_)) => Ok(TxnOutcome::RolledBack),
             Some(Outcome::TtlMs(_)) if check.passed => Ok(TxnOutcome::Above),
             Some(Outcome::TtlMs(ms)) => Ok(TxnOutcome::Alive(Duration::from_millis(ms))),
-            Some(Outcome::AsyncLock(lock)) => self.end_async(primary, start_ts, lock, deadline).await,
+            Some(Outcome::AsyncLock(lock)) => self.resolve_async_commit(primary, start_ts, lock, deadline).await,
             None => Err(wrong_answer("transaction check")),
         }
     }
 
     /// Determines the outcome of an async commit, and records it at the primary.
-    async fn end_async(
+    async fn resolve_async_commit(
         &self,
         primary: &Bytes,
         start_ts: Timestamp,
@@ -195,7 +206,7 @@ impl Client {
     ) -> Result<TxnOutcome, Error> {
         let alone = self.inner.config.plant.has(Planted::CheckOnlyPrimary);
         let others = if alone { Vec::new() } else { lock.secondaries };
-        let committed_at = self.ask_secondaries(others, start_ts, deadline).await?;
+        let committed_at = self.check_secondary_locks(others, start_ts, deadline).await?;
         let Some(commit_ts) = committed_at.map(|ts| ts.max(Timestamp(lock.min_commit_ts))) else {
             return self.roll_back_primary(primary, start_ts, deadline).await;
         };
@@ -208,13 +219,13 @@ impl Client {
         match response.error.map(KeyErrorClass::from) {
             None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
             Some(KeyErrorClass::Error(Error::Aborted)) => Ok(TxnOutcome::RolledBack),
-            Some(refusal) => Err(unexpected(refusal)),
+            Some(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
     /// Checks the secondary `keys` of an async commit. If all are locked, returns the highest `min_commit_ts` of the
     /// locks. If one is committed, returns its commit timestamp. Returns `None` if the async commit has failed.
-    async fn ask_secondaries(
+    async fn check_secondary_locks(
         &self,
         mut keys: Vec<Bytes>,
         start_ts: Timestamp,
@@ -227,13 +238,14 @@ impl Client {
             let route = self.locate(first, deadline).await?;
             let here = keys.partition_point(|key| route.region.range.contains(key));
             let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..here].to_vec() };
-            let attempt = self.attempt(&route, Body::CheckSecondaries(request), backoff.patience(), deadline).await;
+            let attempt =
+                self.send_once(&route, Body::CheckSecondaries(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
                 return Err(wrong_answer("check of secondaries"));
             };
             if let Some(error) = check.error {
-                return Err(unexpected(KeyErrorClass::from(error)));
+                return Err(unexpected_key_error(KeyErrorClass::from(error)));
             }
             match check.outcome {
                 Some(Found::MinCommitTs(ts)) => commit_ts = commit_ts.max(Timestamp(ts)),
@@ -258,7 +270,7 @@ impl Client {
             return Err(wrong_answer("rollback"));
         };
         match response.error {
-            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
+            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
             None if response.committed_ts != 0 => Ok(TxnOutcome::Committed(Timestamp(response.committed_ts))),
             None => Ok(TxnOutcome::RolledBack),
         }
@@ -287,7 +299,7 @@ impl Client {
         let (_, reply) = self.call(&lock.key, deadline, request).await?;
         match reply.response.body {
             Some(kv_response::Body::Resolve(resolve)) => {
-                resolve.error.map_or(Ok(()), |e| Err(unexpected(KeyErrorClass::from(e))))
+                resolve.error.map_or(Ok(()), |e| Err(unexpected_key_error(KeyErrorClass::from(e))))
             }
             _ => Err(wrong_answer("resolve")),
         }

@@ -21,7 +21,7 @@ use proto::{
 
 use super::{
     held_locks::{Downgrade, LockToVerify},
-    resolver::LockWait,
+    resolver::LockResolveState,
 };
 use crate::{
     Error,
@@ -29,7 +29,7 @@ use crate::{
         Client, OwnChange,
         backoff::Backoff,
         buffer::{BufferLookup, NEWEST},
-        read::{unexpected, wrong_answer},
+        read::{unexpected_key_error, wrong_answer},
         route::Deadline,
         txn::Txn,
     },
@@ -120,8 +120,8 @@ pub enum RowStatus {
 impl Txn {
     /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
-        let Ok(released) = self.state().map(|mut state| state.locks.take_some(keys, 0)) else { return };
-        self.client().rows_released(self.start_ts(), released).await;
+        let Ok(released) = self.state().map(|mut state| state.locks.take_keys_since(keys, 0)) else { return };
+        self.client().release_rows_and_wait(self.start_ts(), released).await;
     }
 
     /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
@@ -136,7 +136,7 @@ impl Txn {
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
-            let weaker = |key: &Bytes| match (state.own(key, NEWEST), state.locks.mode(key)?) {
+            let weaker = |key: &Bytes| match (state.lookup_own_write(key, NEWEST), state.locks.mode(key)?) {
                 (BufferLookup::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
                 (BufferLookup::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
                 _ => None,
@@ -150,12 +150,12 @@ impl Txn {
     /// Returns the commit timestamp that a row had when this transaction locked it. Returns `None` unless it is locked
     /// in `mode` or a stronger one.
     pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
-        self.state().ok()?.locks.seen(key, mode)
+        self.state().ok()?.locks.commit_ts_if_held_in(key, mode)
     }
 
     /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
-        self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
+        self.state().is_ok_and(|state| state.locks.commit_ts_if_held_in(key, mode).is_some())
     }
 
     /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
@@ -185,7 +185,7 @@ impl Txn {
             match answer {
                 Ok(Some(kv_response::Body::RowLocks(answer))) => {
                     if let Some(refusal) = answer.error.map(KeyErrorClass::from) {
-                        return unexpected(refusal);
+                        return unexpected_key_error(refusal);
                     }
                 }
                 // Deadlocks are not detected while the store is unreachable.
@@ -199,7 +199,7 @@ impl Txn {
     pub async fn lock_rows(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
         for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
-            rows.append(&mut self.lock_since(keys, lock, snapshot).await?);
+            rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
             self.make_room_for_locks().await?;
         }
         Ok(rows)
@@ -228,7 +228,11 @@ impl Txn {
         lock: &RowLock,
     ) -> Result<(Bytes, LockedRow), Error> {
         while let RowStatus::Moved { key: new_key, at } = row.fate {
-            row = self.lock_since(std::slice::from_ref(&new_key), lock, Some(at)).await?.pop().unwrap_or_default();
+            row = self
+                .lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(at))
+                .await?
+                .pop()
+                .unwrap_or_default();
             key = new_key;
         }
         if row.fate != RowStatus::Same {
@@ -237,7 +241,7 @@ impl Txn {
         Ok((key, row))
     }
 
-    async fn lock_since(
+    async fn lock_with_snapshot(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -248,11 +252,11 @@ impl Txn {
             let state = self.state()?;
             for key in keys {
                 let write = state.newest_write(key);
-                let version = write.as_ref().and_then(|_| state.locks.seen(key, lock.mode));
+                let version = write.as_ref().and_then(|_| state.locks.commit_ts_if_held_in(key, lock.mode));
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
                     requested_keys.push(key.clone());
                 }
-                own_writes.push(write.map(|write| (write, version, state.reinserted.contains_key(key))));
+                own_writes.push(write.map(|write| (write, version, state.reinserted_keys.contains_key(key))));
             }
         }
         let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
@@ -262,7 +266,7 @@ impl Txn {
         }
         for (row, own_write) in rows.iter_mut().zip(own_writes) {
             let Some(((generation, value), version, is_reinserted)) = own_write else { continue };
-            (row.value, row.own_change) = (value, self.change_in(generation));
+            (row.value, row.own_change) = (value, self.classify_own_change(generation));
             // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
             // changed that row, so do not report its commit timestamp.
             row.commit_ts =
@@ -292,7 +296,7 @@ impl Txn {
             2.. if lock.on_locked == OnLocked::Skip => {
                 Box::pin(self.lock_in_parallel(&requested_keys, lock, snapshot)).await?
             }
-            _ => self.lock_stored(&requested_keys, lock, snapshot).await?,
+            _ => self.lock_at_stores(&requested_keys, lock, snapshot).await?,
         };
         if requested_keys == keys {
             return Ok(rows);
@@ -312,7 +316,7 @@ impl Txn {
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
         let groups = self.client().group(keys.to_vec(), |key| key, self.client().deadline()).await?;
-        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_stored(keys, lock, snapshot)));
+        let requests = Vec::from_iter(groups.iter().map(|(_, keys)| self.lock_at_stores(keys, lock, snapshot)));
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
@@ -320,15 +324,15 @@ impl Txn {
     /// prewrites and dropped from memory. Skips rows that other transactions have locked too.
     pub(in crate::client) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
-        let keys = self
-            .state()
-            .map(|state| Vec::from_iter(state.locks.locked().filter(|key| !state.locks.is_anchor(key)).cloned()))?;
-        let (mut rest, mut waits) = (&keys[..], LockWaitState::new(self.client(), None));
+        let keys = self.state().map(|state| {
+            Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_anchor(key)).cloned())
+        })?;
+        let (mut rest, mut waits) = (&keys[..], RowLockRetryState::new(self.client(), None));
         while !rest.is_empty() {
-            let rows = self.lock_head(rest, &lock, &mut waits).await?;
+            let rows = self.lock_first_region(rest, &lock, &mut waits).await?;
             let mut state = self.state()?;
             for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
-                state.guarded.insert(key.clone());
+                state.guarded_keys.insert(key.clone());
                 state.buffer.lock(key.clone())?;
             }
             rest = &rest[rows.len()..];
@@ -336,7 +340,7 @@ impl Txn {
         Ok(())
     }
 
-    async fn lock_stored(
+    async fn lock_at_stores(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
@@ -348,11 +352,11 @@ impl Txn {
             _ => None,
         };
         self.keep_alive();
-        let mut waits = LockWaitState::new(client, snapshot);
+        let mut waits = RowLockRetryState::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         while rows.len() < keys.len() {
             let rest = &keys[rows.len()..];
-            let attempt = self.lock_head(rest, lock, &mut waits);
+            let attempt = self.lock_first_region(rest, lock, &mut waits);
             let locked = match until {
                 None => attempt.await?,
                 Some(until) => {
@@ -373,19 +377,19 @@ impl Txn {
 
     /// Sends one lock request, with those of the sorted `keys` that lie in the first key's region. Returns the locked
     /// rows, which correspond to a prefix of `keys`. An empty result means that the caller must try again.
-    async fn lock_head(
+    async fn lock_first_region(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
-        waits: &mut LockWaitState,
+        waits: &mut RowLockRetryState,
     ) -> Result<Vec<LockedRow>, Error> {
         let client = self.read_client();
         let route = client.locate(&keys[0], waits.deadline).await?;
         let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
         let keys = &keys[..inside];
-        self.state()?.locks.ask(keys, lock.mode, route.store);
+        self.state()?.locks.record_request(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
-        let attempt = client.attempt(&route, body, waits.backoff.patience(), waits.deadline).await;
+        let attempt = client.send_once(&route, body, waits.backoff.attempt_timeout(), waits.deadline).await;
         let Some(reply) = client.finish_attempt(attempt, &mut waits.backoff, waits.deadline).await? else {
             return Ok(Vec::new());
         };
@@ -399,14 +403,14 @@ impl Txn {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
                 let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
-                self.granted(keys, place, lock, response.rows)
+                self.on_locks_granted(keys, place, lock, response.rows)
             }
             None => Err(wrong_answer("row lock")),
             Some(KeyErrorClass::Locked(lock)) => {
-                client.clear_lock(&lock, &mut waits.locks, waits.deadline).await?;
+                client.resolve_or_wait(&lock, &mut waits.locks, waits.deadline).await?;
                 Ok(Vec::new())
             }
-            Some(refusal) => Err(unexpected(refusal)),
+            Some(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
@@ -418,7 +422,10 @@ impl Txn {
         };
         let (held_keys, downgrades) = {
             let state = self.state()?;
-            (keys.iter().filter(|key| state.locks.version(key).is_some()).cloned().collect(), state.locks.downgrades())
+            (
+                keys.iter().filter(|key| state.locks.commit_ts_at_lock(key).is_some()).cloned().collect(),
+                state.locks.downgrades(),
+            )
         };
         Ok(LockRowsRequest {
             keys: keys.to_vec(),
@@ -436,7 +443,7 @@ impl Txn {
         })
     }
 
-    fn granted(
+    fn on_locks_granted(
         &self,
         keys: &[Bytes],
         place: LockScope,
@@ -451,9 +458,9 @@ impl Txn {
             if row.own {
                 // The transaction has already written this key to the store, as a prewritten lock. That lock blocks
                 // others, so no in-memory row lock is needed.
-                state.locks.forget(key);
-            } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
-                state.locks.forget(key);
+                state.locks.cancel_request(key);
+            } else if row.skipped || !(is_wanted || state.locks.commit_ts_at_lock(key).is_some()) {
+                state.locks.cancel_request(key);
                 // A uniqueness check (`Probe`) may find a row that is newer than the snapshot. Do not add such a row to
                 // the read set: the caller uses it only to choose which key to lock next.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
@@ -461,14 +468,14 @@ impl Txn {
                     // The key stays unlocked, so a serializable transaction must validate this read at commit.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
-            } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
+            } else if !state.locks.record_grant(key, lock.mode, commit_ts, place) {
                 // The row has changed since this transaction first locked it, so that lock was lost, for example in a
                 // leader change.
                 return Err(Error::Conflict { key: key.clone() });
             }
             // A key that this transaction has inserted after a concurrent delete holds a new row. Do not report that
             // row as changed or deleted.
-            let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
+            let is_reinserted = row.own_generation > 0 && state.reinserted_keys.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {
                 None => RowStatus::Same,
@@ -476,7 +483,7 @@ impl Txn {
                 Some(end) if end.new_key.is_empty() => RowStatus::Untraceable,
                 Some(end) => RowStatus::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
             };
-            let (value, own_change) = (row.exists.then_some(row.value), self.change_in(row.own_generation));
+            let (value, own_change) = (row.exists.then_some(row.value), self.classify_own_change(row.own_generation));
             locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
         }
         Ok(locked)
@@ -484,7 +491,7 @@ impl Txn {
 }
 
 /// Builds the requests that release row locks at their stores.
-fn releases(
+fn release_requests(
     start_ts: Timestamp,
     rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
 ) -> impl Iterator<Item = (StoreId, RowLocksRequest)> {
@@ -501,21 +508,21 @@ fn releases(
 }
 
 /// The retry state shared by the requests of one call that locks rows.
-struct LockWaitState {
+struct RowLockRetryState {
     deadline: Deadline,
     backoff: Backoff,
-    locks: LockWait,
+    locks: LockResolveState,
     /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
 }
 
-impl LockWaitState {
+impl RowLockRetryState {
     fn new(client: &Client, snapshot: Option<Timestamp>) -> Self {
         let snapshot_ts = snapshot.unwrap_or_default().0;
-        LockWaitState {
+        RowLockRetryState {
             deadline: client.deadline(),
             backoff: Backoff::ROUTING,
-            locks: LockWait::on_keys(),
+            locks: LockResolveState::on_keys(),
             snapshot_ts,
         }
     }
@@ -523,13 +530,17 @@ impl LockWaitState {
 
 impl Client {
     /// Releases row locks in the background.
-    pub(crate) fn release_rows(&self, start_ts: Timestamp, rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>) {
-        releases(start_ts, rows).for_each(|(store, request)| self.send_in_background(store, request));
+    pub(crate) fn release_rows_in_background(
+        &self,
+        start_ts: Timestamp,
+        rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
+    ) {
+        release_requests(start_ts, rows).for_each(|(store, request)| self.send_in_background(store, request));
     }
 
     /// Releases row locks, and waits for the stores.
-    pub(crate) async fn rows_released(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
-        let requests: Vec<_> = releases(start_ts, rows).collect();
+    pub(crate) async fn release_rows_and_wait(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
+        let requests: Vec<_> = release_requests(start_ts, rows).collect();
         join_all(requests.into_iter().map(|(store, request)| self.send_and_wait(store, request))).await;
     }
 
@@ -553,9 +564,9 @@ impl Client {
         released: BTreeMap<StoreId, Vec<Bytes>>,
         downgrade: Downgrade,
     ) -> Option<LockRelease> {
-        let mut requests: Vec<_> = releases(start_ts, released).collect();
+        let mut requests: Vec<_> = release_requests(start_ts, released).collect();
         for ((store, mode), keys) in downgrade.rows {
-            for (store, request) in releases(start_ts, [(store, keys)]) {
+            for (store, request) in release_requests(start_ts, [(store, keys)]) {
                 let (action, mode) = (RowLocksAction::Downgrade as i32, mode as i32);
                 requests.push((store, RowLocksRequest { action, mode, downgrades: downgrade.number, ..request }));
             }
@@ -590,7 +601,7 @@ impl Client {
     pub async fn row_locks(&self) -> Result<Vec<(StoreId, RowLockStatus)>, Error> {
         let list = RowLocksRequest { action: RowLocksAction::List as i32, ..RowLocksRequest::default() };
         let mut found = Vec::new();
-        for (store, answer) in self.ask_all(Body::RowLocks(list)).await? {
+        for (store, answer) in self.broadcast(Body::RowLocks(list)).await? {
             let kv_response::Body::RowLocks(answer) = answer else { return Err(wrong_answer("row lock list")) };
             found.extend(answer.locks.into_iter().map(|lock| (store, lock)));
         }
@@ -609,7 +620,7 @@ impl Client {
         for anchor in proofs.iter().filter(|proof| proof.pack.is_some()) {
             Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
         }
-        let regions = proofs.chunk_by(|a, b| a.place == b.place);
+        let regions = proofs.chunk_by(|a, b| a.scope == b.scope);
         let checks = Vec::from_iter(regions.map(|proofs| self.check_region_rows(start_ts, proofs, deadline)));
         try_join_all(checks).await.map(drop)
     }
@@ -625,7 +636,7 @@ impl Client {
             let route = self.locate(&first.key, deadline).await?;
             let inside = rest.partition_point(|proof| route.region.range.contains(&proof.key)).clamp(1, MAX_KEYS);
             let (region_keys, others) = rest.split_at(inside);
-            let granted = first.place.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
+            let granted = first.scope.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,
                 action: RowLocksAction::Check as i32,
@@ -633,7 +644,7 @@ impl Client {
                 granted: Some(granted.into()),
                 ..RowLocksRequest::default()
             });
-            let attempt = self.attempt(&route, body, backoff.patience(), deadline).await;
+            let attempt = self.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             match reply.response.body {
                 Some(kv_response::Body::RowLocks(answer)) if answer.held => rest = others,

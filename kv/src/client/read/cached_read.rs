@@ -21,7 +21,7 @@ impl Txn {
         let (read, state) = self.cached_read(keys.first()?)?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
         for (key, value) in keys.iter().zip(&mut values) {
-            match state.own(key, self.generation()) {
+            match state.lookup_own_write(key, self.generation()) {
                 BufferLookup::Value(own_value) => *value = Some(own_value),
                 BufferLookup::Gone => *value = None,
                 BufferLookup::Unknown => {}
@@ -48,11 +48,12 @@ impl Txn {
         let (client, ts) = (&self.inner.client, self.read_ts_taken().filter(|_| self.trips.is_none())?);
         let route = client.inner.regions.read().locate(key)?;
         let is_follower = client.inner.rpc.local_store()? != route.store;
-        if is_follower && (self.read_source() != ReadSource::Repeated || client.own_follower(&route).is_none()) {
+        if is_follower && (self.read_source() != ReadSource::Repeated || client.local_follower(&route).is_none()) {
             return None;
         }
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
         let state = self.inner.state.lock();
-        (state.reads.is_none() && state.spilled.is_none()).then_some((CachedRead { target, ts, is_follower }, state))
+        (state.reads.is_none() && state.spill_state.is_none())
+            .then_some((CachedRead { target, ts, is_follower }, state))
     }
 }

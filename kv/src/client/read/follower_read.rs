@@ -46,7 +46,7 @@ impl Txn {
     /// Returns the replicas that may answer a read by keys or by spans. A follower may lack the transaction's spilled
     /// writes and bulk-loaded keys, because both can be stored below a timestamp that was published before.
     pub(in crate::client) fn read_source(&self) -> ReadSource {
-        match self.inner.from {
+        match self.inner.read_source {
             ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_stored_writes() => {
                 ReadSource::Repeated
             }
@@ -57,7 +57,7 @@ impl Txn {
     fn has_stored_writes(&self) -> bool {
         let state = self.inner.state.lock();
         let ignores_loads = self.inner.client.inner.config.plant.has(Planted::FollowerAfterLoad);
-        state.spilled.is_some() || (state.has_loaded && !ignores_loads)
+        state.spill_state.is_some() || (state.has_loaded && !ignores_loads)
     }
 }
 
@@ -65,12 +65,12 @@ impl Client {
     /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
     /// that have caught up to it.
     pub fn begin_near(&self, ts: Timestamp) -> Txn {
-        Txn::reading(self.clone(), ts, ReadSource::Nearest)
+        Txn::read_only_at(self.clone(), ts, ReadSource::Nearest)
     }
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
     pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
-        let (ts, requested_at) = *self.inner.recent.lock();
+        let (ts, requested_at) = *self.inner.recent_ts.lock();
         if ts != Timestamp::ZERO && self.inner.clock.now().since(requested_at) < age {
             return Ok(ts);
         }
@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
-    pub(in crate::client) fn own_follower(&self, route: &Route) -> Option<StoreId> {
+    pub(in crate::client) fn local_follower(&self, route: &Route) -> Option<StoreId> {
         self.inner
             .rpc
             .local_store()
@@ -87,8 +87,13 @@ impl Client {
 
     /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no
     /// such replica, or it refuses.
-    pub(in crate::client) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
-        let follower = self.own_follower(route)?;
+    pub(in crate::client) async fn read_local_follower(
+        &self,
+        route: &Route,
+        body: Body,
+        deadline: Deadline,
+    ) -> Option<Reply> {
+        let follower = self.local_follower(route)?;
         let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
         let reply = self.inner.rpc.call(follower, request).await.ok()?;

@@ -15,7 +15,7 @@ use proto::{
 };
 
 use self::follower_read::ReadSource;
-use super::{Client, backoff::Backoff, locks::resolver::LockWait, route::Deadline};
+use super::{Client, backoff::Backoff, locks::resolver::LockResolveState, route::Deadline};
 use crate::{Error, Reply, error::KeyErrorClass};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
@@ -27,7 +27,7 @@ pub(crate) struct PointReadOptions {
     /// The timestamp to read at.
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
-    pub(crate) from: ReadSource,
+    pub(crate) source: ReadSource,
     /// Which of the transaction's spilled writes (uncommitted, but already in the stores) the read sees, if it has any.
     pub(crate) own: Option<OwnWrites>,
 }
@@ -39,13 +39,13 @@ impl Client {
         let key = Bytes::copy_from_slice(key);
         let request = || Body::Get(GetRequest { keys: vec![key.clone()], ..Default::default() });
         let (_, reply) = self.call(&key, deadline, request).await?;
-        match answer(reply)? {
+        match parse_get_reply(reply)? {
             Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                Box::pin(self.read_at(key, PointReadOptions { ts, from: ReadSource::Leader, own: None })).await
+                Box::pin(self.read_at(key, PointReadOptions { ts, source: ReadSource::Leader, own: None })).await
             }
-            Err(refusal) => Err(unexpected(refusal)),
+            Err(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
@@ -74,32 +74,33 @@ impl Client {
     async fn read_region(
         &self,
         keys: Vec<Bytes>,
-        PointReadOptions { ts, from, own }: PointReadOptions,
+        PointReadOptions { ts, source: from, own }: PointReadOptions,
         deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
         let mut found: Vec<KeyValue> = Vec::new();
         let mut rest = keys;
         let mut backoff = Backoff::ROUTING;
-        let mut wait = LockWait::reading_keys(ts);
+        let mut wait = LockResolveState::for_point_read(ts);
         let mut ask_near = from != ReadSource::Leader;
         while !rest.is_empty() {
             let route = self.locate(&rest[0], deadline).await?;
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
-            let request = GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.passed() };
-            let near = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
-                true => Box::pin(self.ask_own(&route, Body::Get(request.clone()), deadline)).await,
+            let request =
+                GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.bypassed_txns() };
+            let near = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
+                true => Box::pin(self.read_local_follower(&route, Body::Get(request.clone()), deadline)).await,
                 false => None,
             };
             let reply = match near {
                 Some(reply) => reply,
                 None => {
-                    let (request, patience) = (Body::Get(request), backoff.patience());
-                    let attempt = self.attempt_from(&route, from, request, patience, deadline).await;
+                    let (request, patience) = (Body::Get(request), backoff.attempt_timeout());
+                    let attempt = self.send_once_to(&route, from, request, patience, deadline).await;
                     let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
                     reply
                 }
             };
-            match answer(reply)? {
+            match parse_get_reply(reply)? {
                 Ok(mut pairs) => {
                     if inside == rest.len() && found.is_empty() {
                         return Ok(pairs);
@@ -108,15 +109,15 @@ impl Client {
                     rest.drain(..inside);
                     ask_near = from != ReadSource::Leader;
                 }
-                Err(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
-                Err(refusal) => return Err(unexpected(refusal)),
+                Err(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                Err(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
         Ok(found)
     }
 }
 
-fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
+fn parse_get_reply(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
     match reply.response.body {
         Some(kv_response::Body::Get(get)) => Ok(match get.error {
             Some(error) => Err(KeyErrorClass::from(error)),
@@ -133,11 +134,11 @@ pub(crate) fn wrong_answer(description: &str) -> Error {
 
 /// Converts a store's key error into the final error for the caller. Kinds that the request should never get become
 /// `Error::Corrupt`.
-pub(crate) fn unexpected(refusal: KeyErrorClass) -> Error {
+pub(crate) fn unexpected_key_error(refusal: KeyErrorClass) -> Error {
     match refusal {
         KeyErrorClass::Error(error) => error,
         KeyErrorClass::Locked(lock) => {
-            Error::Corrupt(format!("unexpected lock on key {}", crate::error::abridged(&lock.key)))
+            Error::Corrupt(format!("unexpected lock on key {}", crate::error::abbreviate_key(&lock.key)))
         }
         KeyErrorClass::CommitTsTooLow(ts) => {
             Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}"))

@@ -9,10 +9,10 @@ use proto::{
     wire::{NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
-use super::{follower_read::ReadSource, snapshot::Snapshot, unexpected, wrong_answer};
+use super::{follower_read::ReadSource, snapshot::LazyReadTs, unexpected_key_error, wrong_answer};
 use crate::{
     Error, ScanChunk,
-    client::{Client, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockWait, txn},
+    client::{Client, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockResolveState, txn},
     error::KeyErrorClass,
 };
 
@@ -59,26 +59,26 @@ pub struct Page {
 /// A running scan. The next page of results is fetched while the current one is consumed.
 pub struct Scan {
     client: Client,
-    snapshot: Snapshot,
-    from: ReadSource,
+    snapshot: LazyReadTs,
+    source: ReadSource,
     options: ScanOptions,
     own_writes: Vec<(Bytes, BufferLookup)>,
     /// The transaction, if it is serializable. The scanned ranges are added to its read set, for validation at commit.
-    reader: Option<Arc<txn::Inner>>,
-    spills: SpillReadView,
-    rest: Option<KeyRange>,
-    left: Option<u64>,
+    serializable_txn: Option<Arc<txn::Inner>>,
+    spill_view: SpillReadView,
+    remaining_range: Option<KeyRange>,
+    remaining_rows: Option<u64>,
     changed_after: Timestamp,
     nearest: Option<Box<NearestSearch>>,
-    fetching: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
+    pending_page: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
 /// One page of scan results as the store returned it, without the transaction's buffered writes.
 struct FetchedPage {
     /// The key range whose rows are all in this page of results.
-    covered: KeyRange,
+    scanned_range: KeyRange,
     /// What is left of the scan's range.
-    rest: Option<KeyRange>,
+    remaining_range: Option<KeyRange>,
     response: ScanResponse,
     chunk: Option<ScanChunk>,
 }
@@ -86,7 +86,7 @@ struct FetchedPage {
 impl Scan {
     pub(crate) fn new(
         client: Client,
-        (snapshot, from): (Snapshot, ReadSource),
+        (snapshot, from): (LazyReadTs, ReadSource),
         options: ScanOptions,
         own_writes: Vec<(Bytes, BufferLookup)>,
         reader: Option<Arc<txn::Inner>>,
@@ -97,16 +97,16 @@ impl Scan {
         Scan {
             client,
             snapshot,
-            from,
+            source: from,
             options,
             own_writes,
-            reader,
-            spills,
-            rest,
-            left,
+            serializable_txn: reader,
+            spill_view: spills,
+            remaining_range: rest,
+            remaining_rows: left,
             changed_after: Timestamp::ZERO,
             nearest: None,
-            fetching: None,
+            pending_page: None,
         }
     }
 
@@ -127,7 +127,7 @@ impl Scan {
     /// Excludes the scan from a serializable transaction's read set. For rows that are never shown to the user.
     #[must_use]
     pub fn untracked(mut self) -> Self {
-        self.reader = None;
+        self.serializable_txn = None;
         self
     }
 
@@ -136,45 +136,45 @@ impl Scan {
         if self.options.pushdown.is_some() && !self.own_writes.is_empty() {
             return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
         }
-        if self.left == Some(0) {
+        if self.remaining_rows == Some(0) {
             return Ok(None);
         }
-        let fetched = match self.fetching.take() {
+        let fetched = match self.pending_page.take() {
             Some(fetching) => match fetching.await {
                 Ok(fetched) => fetched?,
                 Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
             },
             None => {
-                let Some(rest) = self.rest.take() else { return Ok(None) };
-                let read_ts = self.snapshot.get(&self.client).await?;
-                fetch(&self.client, self.request(rest, read_ts), self.from).await?
+                let Some(rest) = self.remaining_range.take() else { return Ok(None) };
+                let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
+                fetch(&self.client, self.request(rest, read_ts), self.source).await?
             }
         };
-        if let Some(reader) = &self.reader {
-            reader.has_read(&fetched.covered, self.snapshot.taken().unwrap_or_default())?;
+        if let Some(reader) = &self.serializable_txn {
+            reader.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
         }
-        let page = self.page(fetched.covered, fetched.response, fetched.chunk);
-        if let Some(left) = &mut self.left {
+        let page = self.page(fetched.scanned_range, fetched.response, fetched.chunk);
+        if let Some(left) = &mut self.remaining_rows {
             *left = left.saturating_sub(page.row_count);
         }
-        self.rest = fetched.rest;
+        self.remaining_range = fetched.remaining_range;
         self.prefetch();
         Ok(Some(page))
     }
 
     /// Runs a search for no entries, which starts the builds of missing graphs. Returns whether any is not ready yet.
-    pub(in crate::client) async fn awaits_graphs(mut self) -> Result<bool, Error> {
+    pub(in crate::client) async fn start_graph_builds(mut self) -> Result<bool, Error> {
         let mut is_building = false;
-        while let Some(rest) = self.rest.take() {
+        while let Some(rest) = self.remaining_range.take() {
             let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
-            (is_building, self.rest) = (is_building || page.response.rows > 0, page.rest);
+            (is_building, self.remaining_range) = (is_building || page.response.rows > 0, page.remaining_range);
         }
         Ok(is_building)
     }
 
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
         // Ask for one extra row per buffered write, because each of them may delete a row that the store returns.
-        let limit = self.left.map_or(0, |left| left + self.own_writes.len() as u64);
+        let limit = self.remaining_rows.map_or(0, |left| left + self.own_writes.len() as u64);
         ScanRequest {
             range: Some((&range).into()),
             read_ts: read_ts.0,
@@ -185,7 +185,7 @@ impl Scan {
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             wanted: self.options.wanted.clone(),
             fragment: self.options.fragment.clone(),
-            own: self.spills.own(),
+            own: self.spill_view.own(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,
             is_bulk: self.options.on_demand,
@@ -194,14 +194,14 @@ impl Scan {
     }
 
     fn prefetch(&mut self) {
-        if self.left == Some(0) || self.options.on_demand || self.nearest.is_some() {
+        if self.remaining_rows == Some(0) || self.options.on_demand || self.nearest.is_some() {
             return;
         }
-        let (Some(rest), Some(read_ts)) = (self.rest.take(), self.snapshot.taken()) else { return };
+        let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
         let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
-        let (client, from) = (self.client.clone(), self.from);
+        let (client, from) = (self.client.clone(), self.source);
         let (send, receive) = oneshot::channel();
-        self.fetching = Some(receive);
+        self.pending_page = Some(receive);
         let task = async move {
             // The send fails if the scan was dropped.
             let _ = send.send(fetch(&client, request, from).await);
@@ -218,7 +218,7 @@ impl Scan {
         if !self.own_writes.is_empty() {
             stored = self.merge(&covered, stored);
         }
-        if let Some(left) = self.left {
+        if let Some(left) = self.remaining_rows {
             stored.truncate(left as usize);
         }
         Page { row_count: stored.len() as u64, rows: stored, chunk: None }
@@ -259,10 +259,10 @@ impl Scan {
 async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> Result<FetchedPage, Error> {
     let deadline = client.deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
-    let mut wait = LockWait::reading_range(Timestamp(request.read_ts));
+    let mut wait = LockResolveState::for_scan(Timestamp(request.read_ts));
     loop {
         let body = |part: KeyRange| {
-            let (range, passed) = (Some((&part).into()), wait.passed());
+            let (range, passed) = (Some((&part).into()), wait.bypassed_txns());
             Body::Scan(ScanRequest { range, passed, ..request.clone() })
         };
         let (part, reply) = client.call_clipped(&range, request.reverse, from, deadline, body).await?;
@@ -273,19 +273,24 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> R
         match response.error.take().map(KeyErrorClass::from) {
             None => {}
             Some(KeyErrorClass::Locked(lock)) => {
-                client.clear_lock(&lock, &mut wait, deadline).await?;
+                client.resolve_or_wait(&lock, &mut wait, deadline).await?;
                 from = ReadSource::Leader;
                 continue;
             }
-            Some(refusal) => return Err(unexpected(refusal)),
+            Some(refusal) => return Err(unexpected_key_error(refusal)),
         }
-        let (covered, rest) = progress(&range, part, &response, request.reverse);
-        return Ok(FetchedPage { covered, rest, response, chunk });
+        let (covered, rest) = split_scanned_range(&range, part, &response, request.reverse);
+        return Ok(FetchedPage { scanned_range: covered, remaining_range: rest, response, chunk });
     }
 }
 
 /// Returns the part of `range` that a scan response has covered, and the remainder.
-fn progress(range: &KeyRange, part: KeyRange, response: &ScanResponse, reverse: bool) -> (KeyRange, Option<KeyRange>) {
+fn split_scanned_range(
+    range: &KeyRange,
+    part: KeyRange,
+    response: &ScanResponse,
+    reverse: bool,
+) -> (KeyRange, Option<KeyRange>) {
     let resume = &response.resume_key;
     let covered = match (response.more, reverse) {
         (false, _) => part,

@@ -16,12 +16,12 @@ use proto::{
     wire::{self, OwnWrites, ScanSpansRequest, SpanExtent, kv_request::Body, kv_response},
 };
 
-use super::{PointReadOptions, follower_read::ReadSource, unexpected, wrong_answer};
+use super::{PointReadOptions, follower_read::ReadSource, unexpected_key_error, wrong_answer};
 use crate::{
     Error, PackedRows,
     client::{
         Client, Route, Txn, backoff::Backoff, buffer::BufferLookup, commit::spill::SpillState,
-        locks::resolver::LockWait, route::Deadline, txn::State,
+        locks::resolver::LockResolveState, route::Deadline, txn::State,
     },
     error::KeyErrorClass,
     packed,
@@ -53,7 +53,7 @@ pub struct SpanPage {
 
 impl SpanPage {
     /// Returns the part of `span` that was scanned for this page, or `None` if nothing of it was.
-    fn covered(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
+    fn scanned_range(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
             Some(rest) if rest == span => None,
@@ -64,7 +64,7 @@ impl SpanPage {
 }
 
 /// Returns the remainder of `span` after a scan has reached `border`. An empty border means the end of the key space.
-fn rest_of(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
+fn remaining_span(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
     match reverse {
         _ if border.is_empty() => None,
         true => (span.start < *border).then(|| KeyRange::new(span.start.clone(), border.clone())),
@@ -78,12 +78,12 @@ impl Txn {
     ///
     /// A serializable transaction adds the scanned ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
-        let mut at = self.at(self.read_ts().await?);
+        let mut at = self.point_read_options(self.read_ts().await?);
         // Always ask the stores to include this transaction's uncommitted writes. Even if it has sent none yet, it may
         // do so while the request is in flight.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
-        let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
+        let parts_left = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batches);
         loop {
             let before = parts_left(&self.inner.state.lock());
             let mut pages = self.read_client().read_spans(spans, options, at).await?;
@@ -91,10 +91,10 @@ impl Txn {
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
             // for it, and are no longer in the buffer either.
             if parts_left(&state) != before {
-                at.from = self.inner.from;
+                at.source = self.inner.read_source;
                 continue;
             }
-            if !state.buffer.is_empty() || state.spilled.is_some() || state.reads.is_some() {
+            if !state.buffer.is_empty() || state.spill_state.is_some() || state.reads.is_some() {
                 for (span, page) in spans.iter().zip(&mut pages) {
                     self.complete_page(&mut state, span, options, page)?;
                 }
@@ -127,13 +127,13 @@ impl Txn {
         options: SpanOptions,
         page: &mut SpanPage,
     ) -> Result<(), Error> {
-        let Some(covered) = page.covered(span, options.reverse) else { return Ok(()) };
-        match state.spilled.as_ref().and_then(SpillState::batch_in_flight) {
-            Some(_) => merge(page, span, options, state.own_in(&covered, self.generation()).into_iter()),
+        let Some(covered) = page.scanned_range(span, options.reverse) else { return Ok(()) };
+        match state.spill_state.as_ref().and_then(SpillState::batch_in_flight) {
+            Some(_) => merge(page, span, options, state.own_writes_in(&covered, self.generation()).into_iter()),
             None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
         }
         if let Some(reads) = &mut state.reads {
-            reads.add(&page.covered(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
+            reads.add(&page.scanned_range(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ fn merge(
             (None, None) => break,
         };
         if rows > 0 && (rows == limit || buffer.len() as u64 >= 2 * PAGE_BYTES) {
-            page.rest = rest_of(span, &Bytes::copy_from_slice(if reverse { &last } else { key }), reverse);
+            page.rest = remaining_span(span, &Bytes::copy_from_slice(if reverse { &last } else { key }), reverse);
             break;
         }
         packed::push(&mut buffer, key, value);
@@ -231,21 +231,21 @@ impl Client {
         &self,
         spans: &[&KeyRange],
         SpanOptions { limit, reverse }: SpanOptions,
-        PointReadOptions { ts, from, own }: PointReadOptions,
+        PointReadOptions { ts, source: from, own }: PointReadOptions,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
-        let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockWait::reading_range(ts));
+        let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockResolveState::for_scan(ts));
         let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from != ReadSource::Leader);
         while pages.len() < spans.len() && max_bytes > 0 {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
-            let (spans, passed) = (parts_in(&route.region.range, pending, reverse), wait.passed());
+            let (spans, passed) = (clip_to_region(&route.region.range, pending, reverse), wait.bypassed_txns());
             let (read_ts, limit, span_count) = (ts.0, limit as u64, spans.len());
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
-            let reply = match std::mem::take(&mut ask_near) && self.own_follower(&route).is_some() {
-                true => Box::pin(self.ask_own(&route, request, deadline)).await,
+            let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
+                true => Box::pin(self.read_local_follower(&route, request, deadline)).await,
                 false => {
-                    let attempt = self.attempt_from(&route, from, request, backoff.patience(), deadline).await;
+                    let attempt = self.send_once_to(&route, from, request, backoff.attempt_timeout(), deadline).await;
                     self.finish_attempt(attempt, &mut backoff, deadline).await?
                 }
             };
@@ -261,13 +261,13 @@ impl Client {
                 let rows = rows.and_then(PackedRows::parse).ok_or_else(|| wrong_answer("span scan"))?;
                 pages.push(SpanPage {
                     rows,
-                    rest: rest_of(span, if more { &resume_key } else { region_border }, reverse),
+                    rest: remaining_span(span, if more { &resume_key } else { region_border }, reverse),
                 });
             }
             match response.error.map(KeyErrorClass::from) {
                 None => {}
-                Some(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
-                Some(refusal) => return Err(unexpected(refusal)),
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
         let unread = &spans[pages.len()..];
@@ -278,7 +278,7 @@ impl Client {
 
 /// Returns the parts of `spans` that lie in `region`, for one request. Stops at the first span whose scan begins
 /// outside the region.
-fn parts_in(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
+fn clip_to_region(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
     let part = |span: &&KeyRange| {
         let part = if region.covers(span) { (*span).clone() } else { region.intersect(span)? };
         let begins_here = if reverse { part.end == span.end } else { part.start == span.start };

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp};
 
-use super::snapshot::Snapshot;
+use super::snapshot::LazyReadTs;
 use crate::{
     Error,
     client::{Client, Txn, active_timestamps::TimestampGuard},
@@ -40,14 +40,14 @@ impl Txn {
     /// tracked.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
-        self.inner.has_read(range, self.first_snapshot())
+        self.inner.record_range_read(range, self.first_snapshot())
     }
 
     /// Returns a handle of the transaction that reads at `substitute` instead of the transaction's snapshot. Its
     /// [`Txn::first_snapshot`] returns that timestamp too.
     #[must_use]
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
-        self.inner.renewed.store(true, std::sync::atomic::Ordering::Relaxed);
-        Txn { snapshot: Snapshot::at(substitute.ts), substitute: Some(Arc::clone(substitute)), ..self.clone() }
+        self.inner.has_renewed_snapshot.store(true, std::sync::atomic::Ordering::Relaxed);
+        Txn { snapshot: LazyReadTs::at(substitute.ts), substitute: Some(Arc::clone(substitute)), ..self.clone() }
     }
 }

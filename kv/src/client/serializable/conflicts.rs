@@ -30,7 +30,7 @@ const HORIZON_MS: u64 = 5000;
 
 /// Returns the highest timestamp at which a client's serializable transactions can commit. `issued` is the last
 /// timestamp that the client got from PD.
-pub(in crate::client) fn commit_horizon(issued: Timestamp) -> Timestamp {
+pub(in crate::client) fn max_commit_ts(issued: Timestamp) -> Timestamp {
     Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
 }
 
@@ -82,9 +82,9 @@ impl ReorderNotice {
 #[derive(Default)]
 struct State {
     /// The reads of open transactions, by start timestamp.
-    open: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
+    open_reads: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
     /// The reads of committed transactions, by position in the serial order and start timestamp.
-    committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
+    committed_reads: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
     /// Reads up to this timestamp in the serial order may have been forgotten. All later reads are still tracked.
     low_water: Timestamp,
@@ -97,7 +97,7 @@ struct State {
     /// The keys of latest-version reads, which have no timestamp. A background task fetches timestamps from PD to place
     /// them in the serial order. The first set waits for the request in flight, and the second for the next request.
     /// `None` if the task is not running.
-    unstamped: Option<[ReadSpans; 2]>,
+    untimestamped_reads: Option<[ReadSpans; 2]>,
     /// The writes announced by transactions that are serialized before their commit timestamp (`reorder.rs`), keyed by
     /// commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
@@ -116,14 +116,14 @@ impl State {
         self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
-    fn remember(&mut self, position: Timestamp, start_ts: Timestamp, spans: SpanList) {
+    fn add_committed_reads(&mut self, position: Timestamp, start_ts: Timestamp, spans: SpanList) {
         if spans.is_empty() {
             return;
         }
         self.committed_bytes += spans.weight();
-        self.committed.insert((position, start_ts), spans);
+        self.committed_reads.insert((position, start_ts), spans);
         while self.committed_bytes > MAX_COMMITTED_BYTES
-            && let Some(((position, _), spans)) = self.committed.pop_first()
+            && let Some(((position, _), spans)) = self.committed_reads.pop_first()
         {
             self.committed_bytes -= spans.weight();
             self.low_water = self.low_water.max(position);
@@ -131,9 +131,9 @@ impl State {
     }
 
     fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
-        let mut committed = self.committed.range((notice.first_change, Timestamp::ZERO)..);
-        self.open.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
-            || self.unstamped.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
+        let mut committed = self.committed_reads.range((notice.first_change, Timestamp::ZERO)..);
+        self.open_reads.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
+            || self.untimestamped_reads.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
             || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
     }
 
@@ -142,7 +142,7 @@ impl State {
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed =
-                |notice: &ReorderNotice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
+                |notice: &ReorderNotice| self.open_reads.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
             let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
             self.dropped_notices = self.dropped_notices.max(key.0);
             self.remove_notice(key);
@@ -171,7 +171,7 @@ impl ConflictTracker {
     /// so that later reads are checked against them.
     ///
     /// A request without writes withdraws the transaction's earlier requests.
-    pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
+    pub(crate) fn handle_reorder_request(&self, request: ReorderRequest) -> bool {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
         request.writes.into_iter().for_each(|span| writes.add(&span.into()));
@@ -199,7 +199,7 @@ impl ConflictTracker {
 
     /// Registers a serializable transaction before its first read. Returns `false` if `snapshot` is too old, because
     /// the tracker has evicted concurrent writes that the reads would have to be checked against.
-    pub(in crate::client) fn open(
+    pub(in crate::client) fn register_txn(
         &self,
         start_ts: Timestamp,
         reads: &Arc<Mutex<ReadSet>>,
@@ -208,16 +208,16 @@ impl ConflictTracker {
         let mut state = self.state.lock();
         let mut set = reads.lock();
         (set.snapshot, set.phase) = (snapshot, Phase::Reading);
-        state.open.insert(start_ts, Arc::clone(reads));
+        state.open_reads.insert(start_ts, Arc::clone(reads));
         snapshot >= state.dropped_notices
     }
 
     /// Unregisters an open transaction. If it may have committed, pass its place in the serial order and its reads as
     /// `committed`, so that they are remembered. Repeated calls have no effect.
-    pub(in crate::client) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
+    pub(in crate::client) fn unregister_txn(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
-        if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
-            state.remember(position, start_ts, spans);
+        if let (Some(_), Some((position, spans))) = (state.open_reads.remove(&start_ts), committed) {
+            state.add_committed_reads(position, start_ts, spans);
         }
     }
 
@@ -246,29 +246,29 @@ impl ConflictTracker {
 
     /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
     /// timestamp from PD, as the read's place in the serial order. Returns `true` if the caller must start that task.
-    pub(in crate::client) fn add_unstamped(&self, key: &[u8]) -> bool {
+    pub(in crate::client) fn add_untimestamped_read(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
-        let is_first = state.unstamped.is_none();
-        state.unstamped.get_or_insert_default()[1].add_key(key);
+        let is_first = state.untimestamped_reads.is_none();
+        state.untimestamped_reads.get_or_insert_default()[1].add_key(key);
         is_first
     }
 
     /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `stamp` will give them one.
     /// Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
-    pub(in crate::client) fn begin_stamp(&self) -> bool {
+    pub(in crate::client) fn stage_untimestamped_reads(&self) -> bool {
         let mut state = self.state.lock();
-        let [mut awaiting, later] = state.unstamped.take().unwrap_or_default();
+        let [mut awaiting, later] = state.untimestamped_reads.take().unwrap_or_default();
         awaiting.add_all(&later);
         let has_reads = awaiting.iter().next().is_some();
-        state.unstamped = has_reads.then(|| [awaiting, ReadSpans::default()]);
+        state.untimestamped_reads = has_reads.then(|| [awaiting, ReadSpans::default()]);
         has_reads
     }
 
-    /// Places the reads set aside by [`Self::begin_stamp`] at the timestamp `position` in the serial order.
-    pub(in crate::client) fn stamp(&self, position: Timestamp) {
+    /// Places the reads set aside by [`Self::stage_untimestamped_reads`] at the timestamp `position` in the serial order.
+    pub(in crate::client) fn timestamp_staged_reads(&self, position: Timestamp) {
         let mut state = self.state.lock();
-        if let Some(spans) = state.unstamped.as_mut().map(|[awaiting, _]| std::mem::take(awaiting)) {
-            state.remember(position, position, spans.to_list());
+        if let Some(spans) = state.untimestamped_reads.as_mut().map(|[awaiting, _]| std::mem::take(awaiting)) {
+            state.add_committed_reads(position, position, spans.to_list());
         }
     }
 
@@ -280,9 +280,9 @@ impl ConflictTracker {
     /// Records that the serializable reads of another node are unknown, because it was removed or does not answer. That
     /// node may have read anything until a few seconds after the timestamp `issued`. So no transaction can be reordered
     /// to before that time.
-    pub(in crate::client) fn lose_reads(&self, issued: Timestamp) {
+    pub(in crate::client) fn mark_reads_unknown(&self, issued: Timestamp) {
         let mut state = self.state.lock();
-        state.low_water = state.low_water.max(commit_horizon(issued));
+        state.low_water = state.low_water.max(max_commit_ts(issued));
     }
 
     /// Records that the node has restarted, so that the reads of its earlier transactions are unknown.
@@ -295,7 +295,7 @@ impl ConflictTracker {
     pub(in crate::client) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_unknown_past) {
-            state.low_water = state.low_water.max(commit_horizon(ts));
+            state.low_water = state.low_water.max(max_commit_ts(ts));
         }
     }
 
@@ -306,9 +306,9 @@ impl ConflictTracker {
     }
 
     /// Records that `stores` stores in total had been removed from the cluster by the timestamp `issued`. The
-    /// serializable reads of their nodes count as unknown (see `lose_reads`).
+    /// serializable reads of their nodes count as unknown (see `mark_reads_unknown`).
     pub(in crate::client) fn note_removed(&self, stores: usize, issued: Timestamp) {
-        self.lose_reads(issued);
+        self.mark_reads_unknown(issued);
         self.state.lock().removed_stores = stores;
     }
 }
@@ -326,31 +326,34 @@ mod tests {
         let (tracker, mut spans) = (ConflictTracker::default(), ReadSpans::default());
         spans.add_key(&[b'a'; 50_000]);
         for ts in (10..200).map(Timestamp) {
-            tracker.open(ts, &Arc::default(), ts);
-            tracker.close(ts, Some((ts, spans.to_list())));
+            tracker.register_txn(ts, &Arc::default(), ts);
+            tracker.unregister_txn(ts, Some((ts, spans.to_list())));
         }
-        assert_eq!((tracker.receive(notice(20, 300)), tracker.receive(notice(190, 300))), (false, true));
+        assert_eq!(
+            (tracker.handle_reorder_request(notice(20, 300)), tracker.handle_reorder_request(notice(190, 300))),
+            (false, true)
+        );
     }
 
     #[test]
     fn a_restarted_node_refuses_until_its_predecessor_cannot_commit() {
-        let (tracker, horizon) = (ConflictTracker::default(), commit_horizon(Timestamp(10)).0);
+        let (tracker, horizon) = (ConflictTracker::default(), max_commit_ts(Timestamp(10)).0);
         tracker.note_restart();
-        assert!(!tracker.receive(notice(horizon + 1, horizon + 2)));
+        assert!(!tracker.handle_reorder_request(notice(horizon + 1, horizon + 2)));
         tracker.note_first_timestamp(Timestamp(10));
-        assert!(!tracker.receive(notice(horizon, horizon + 2)));
-        assert!(tracker.receive(notice(horizon + 1, horizon + 2)));
+        assert!(!tracker.handle_reorder_request(notice(horizon, horizon + 2)));
+        assert!(tracker.handle_reorder_request(notice(horizon + 1, horizon + 2)));
     }
 
     #[test]
     fn a_notice_stays_while_a_snapshot_needs_it_unless_it_is_withdrawn() {
         let (tracker, reader, all) = (ConflictTracker::default(), Timestamp(10), KeyRange::default());
-        tracker.open(reader, &Arc::default(), reader);
-        assert!((10..20_000).all(|ts| tracker.receive(notice(ts, ts + 1))));
+        tracker.register_txn(reader, &Arc::default(), reader);
+        assert!((10..20_000).all(|ts| tracker.handle_reorder_request(notice(ts, ts + 1))));
         assert!(tracker.has_hidden_write(reader, &all));
         assert!(tracker.may_miss_reordered(Timestamp(5), &ReadSpans::default()));
-        assert!(!tracker.open(Timestamp(11), &Arc::default(), Timestamp(11)));
-        tracker.receive(ReorderRequest { start_ts: 1, ..Default::default() });
+        assert!(!tracker.register_txn(Timestamp(11), &Arc::default(), Timestamp(11)));
+        tracker.handle_reorder_request(ReorderRequest { start_ts: 1, ..Default::default() });
         assert!(!tracker.has_hidden_write(reader, &all));
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct ReadSpans {
 impl ReadSpans {
     /// Adds one key to the read set.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
-        self.add(&span_of(key));
+        self.add(&prefix_range(key));
     }
 
     /// Adds all spans of another set.
@@ -78,7 +78,7 @@ impl ReadSpans {
         }
         self.insert(start, end);
         if self.spans.len() > MAX_SPANS || self.bytes > MAX_BYTES {
-            self.join();
+            self.coarsen();
         }
     }
 
@@ -86,7 +86,7 @@ impl ReadSpans {
     /// Does nothing if the removal would split a span in two.
     pub(crate) fn forget(&mut self, key: &Bytes) {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
-        let (start, end, next) = (start.clone(), end.clone(), successor(key));
+        let (start, end, next) = (start.clone(), end.clone(), prefix_end(key));
         if start == key {
             self.remove(&start);
             if end != next {
@@ -121,7 +121,7 @@ impl ReadSpans {
     }
 
     /// Halves the number of spans by joining pairs of neighbours in the same index.
-    fn join(&mut self) {
+    fn coarsen(&mut self) {
         let spans = self.take();
         let index = |key: &Bytes| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
         let mut open: Option<(KeyRange, bool)> = None;
@@ -184,12 +184,12 @@ impl SpanList {
 }
 
 /// Returns the range of all keys that begin with `key`. Keys are prefix-free, so `key` is the only one in it.
-pub(crate) fn span_of(key: &[u8]) -> KeyRange {
-    KeyRange::new(Bytes::copy_from_slice(key), successor(key))
+pub(crate) fn prefix_range(key: &[u8]) -> KeyRange {
+    KeyRange::new(Bytes::copy_from_slice(key), prefix_end(key))
 }
 
 /// The first key that does not begin with `key`; empty when there is none.
-fn successor(key: &[u8]) -> Bytes {
+fn prefix_end(key: &[u8]) -> Bytes {
     let Some(last) = key.iter().rposition(|&byte| byte != 0xff) else { return Bytes::new() };
     let mut next = key[..=last].to_vec();
     next[last] += 1;
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_key_behind_the_last_one_is_none() {
-        assert_eq!((successor(b"a\xff"), successor(b"\xff")), (Bytes::from_static(b"b"), Bytes::new()));
+        assert_eq!((prefix_end(b"a\xff"), prefix_end(b"\xff")), (Bytes::from_static(b"b"), Bytes::new()));
     }
 
     proptest! {
@@ -268,7 +268,7 @@ mod tests {
             }
             let (list, spans) = (reads.to_list(), reads.take());
             for (byte, covered) in (0..=255u8).zip(covered) {
-                prop_assert_eq!(list.overlaps(&[byte], &successor(&[byte])), covered);
+                prop_assert_eq!(list.overlaps(&[byte], &prefix_end(&[byte])), covered);
                 prop_assert_eq!(spans.iter().filter(|span| span.contains(&[byte])).count(), usize::from(covered));
             }
             prop_assert!(spans.windows(2).all(|pair| pair[0].end < pair[1].start));

@@ -43,7 +43,7 @@ use proto::{
     wire::{Mutation, ReorderRequest, StoreState, kv_request::Body, kv_response},
 };
 
-use super::{tracked_reads::TrackedReads, validate::Validation};
+use super::{tracked_reads::TrackedReads, validate::ValidationParams};
 use crate::{
     Error,
     client::{Client, route::Deadline},
@@ -57,20 +57,21 @@ impl Client {
         spans: &[KeyRange],
         tracked: &TrackedReads,
         mutations: &[Mutation],
-        validation: Validation,
+        validation: ValidationParams,
         deadline: Deadline,
     ) -> Result<(), Error> {
         let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
-        let (mut writes, mut unchanged) = (tracked.spilled.clone(), tracked.checked.clone());
+        let (mut writes, mut unchanged) = (tracked.spilled_writes.clone(), tracked.constraint_reads.clone());
         mutations.iter().for_each(|mutation| writes.add_key(&mutation.key));
         unchanged.add_all(&writes);
-        let (unchanged, from_position) = (unchanged.take(), Validation { snapshot: first_change.prev(), ..validation });
+        let (unchanged, from_position) =
+            (unchanged.take(), ValidationParams { snapshot: first_change.prev(), ..validation });
         let validated = self.validate_reads(&unchanged, from_position, deadline);
-        let ((), members) = try_join(validated, self.members()).await?;
+        let ((), members) = try_join(validated, self.member_stores()).await?;
         let notice = ReorderRequest {
             start_ts: validation.start_ts.0,
             first_change_ts: first_change.0,
-            commit_ts: validation.at.0,
+            commit_ts: validation.commit_ts.0,
             writes: writes.take().iter().map(Into::into).collect(),
         };
         match self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
@@ -81,7 +82,7 @@ impl Client {
 
     /// Returns the stores that have not been removed from the cluster. Also reports newly removed stores to the
     /// conflict tracker, because their nodes can no longer be asked what they have read.
-    async fn members(&self) -> Result<Vec<StoreId>, Error> {
+    async fn member_stores(&self) -> Result<Vec<StoreId>, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
         if !self.inner.conflicts.knows_removed(removed.len()) {
@@ -95,11 +96,11 @@ impl Client {
     /// would make readers fail needlessly.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
-        let answers = self.ask_stores(members, Body::Reorder(notice)).await;
+        let answers = self.send_to_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
             // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
             // same node.
-            self.inner.conflicts.lose_reads(commit_ts);
+            self.inner.conflicts.mark_reads_unknown(commit_ts);
         }
         let accepts =
             |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(response) if response.accepted);
@@ -107,7 +108,7 @@ impl Client {
         if accepted.len() == count {
             return true;
         }
-        self.ask_stores(accepted, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
+        self.send_to_stores(accepted, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
         false
     }
 }

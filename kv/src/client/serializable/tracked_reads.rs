@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp};
 
 use super::{
-    conflicts::{Phase, ReadSet, commit_horizon},
-    read_set::{ReadSpans, span_of},
+    conflicts::{Phase, ReadSet, max_commit_ts},
+    read_set::{ReadSpans, prefix_range},
 };
 use crate::{
     Error,
@@ -23,16 +23,16 @@ use crate::{
 const STAMP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The read set of one serializable transaction, registered with the node's conflict tracker. If it is dropped without
-/// [`TrackedReads::end`], the tracker assumes that the transaction has committed.
+/// [`TrackedReads::unregister`], the tracker assumes that the transaction has committed.
 pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
     set: Arc<Mutex<ReadSet>>,
     /// The key ranges that constraint checks have read. These checks use a newer snapshot than the transaction's own,
     /// and rely on row locks to keep the rows unchanged until the commit.
-    pub(in crate::client) checked: ReadSpans,
+    pub(in crate::client) constraint_reads: ReadSpans,
     /// The key ranges of the writes that the transaction sent to the stores before its commit. Filled in at commit.
-    pub(in crate::client) spilled: ReadSpans,
+    pub(in crate::client) spilled_writes: ReadSpans,
     /// Whether the transaction may still commit if its reads have changed, by taking an earlier place in the serial
     /// order (`reorder.rs`).
     pub(in crate::client) may_reorder: bool,
@@ -41,16 +41,23 @@ pub(crate) struct TrackedReads {
 impl TrackedReads {
     /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
     /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
-    pub(in crate::client) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
+    pub(in crate::client) fn register(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let (set, checked, spilled) = Default::default();
-        let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
+        let reads = Box::new(TrackedReads {
+            client,
+            start_ts,
+            set,
+            constraint_reads: checked,
+            spilled_writes: spilled,
+            may_reorder: true,
+        });
         reads.set_snapshot(start_ts).then_some(reads)
     }
 
     /// Sets the transaction's snapshot; call it before the first read. Returns `false` if the conflict tracker has
     /// already evicted writes that are concurrent with `snapshot`. The caller must then take a newer one.
     pub(in crate::client) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
-        self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
+        self.client.inner.conflicts.register_txn(self.start_ts, &self.set, snapshot)
     }
 
     /// Adds a read of `range` at `read_ts` to the read set. `read_ts` is `None` for a new snapshot whose timestamp is
@@ -62,12 +69,13 @@ impl TrackedReads {
         let mut set = self.set.lock();
         let snapshot = set.snapshot;
         if read_ts.is_none_or(|ts| ts > snapshot) {
-            self.checked.add(range);
+            self.constraint_reads.add(range);
             return Ok(());
         }
         set.spans.add(range);
         drop(set);
-        match self.client.inner.conflicts.has_hidden_write(snapshot, range) && !self.client.has(Planted::IgnoreNotices)
+        match self.client.inner.conflicts.has_hidden_write(snapshot, range)
+            && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
             true => Err(Error::ReadConflict { key: range.start.clone() }),
             false => Ok(()),
@@ -76,7 +84,7 @@ impl TrackedReads {
 
     /// Adds a read of `key` to the read set; see `add`.
     pub(in crate::client) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
-        self.add(&span_of(key), read_ts)
+        self.add(&prefix_range(key), read_ts)
     }
 
     /// Adds rows that were read under row locks to the read set. Call it before the locks are released.
@@ -100,8 +108,8 @@ impl TrackedReads {
         let mut set = self.set.lock();
         let (spans, snapshot) = (set.spans.clone(), set.snapshot);
         set.phase = Phase::Committing;
-        set.spans.add_all(&self.checked);
-        set.spans.add_all(&self.spilled);
+        set.spans.add_all(&self.constraint_reads);
+        set.spans.add_all(&self.spilled_writes);
         drop(set);
         self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
         spans
@@ -109,10 +117,10 @@ impl TrackedReads {
 
     /// Reports the transaction's end to the node's conflict tracker. `position` is its commit timestamp, or an upper
     /// bound on it. `None` means that the transaction will never commit.
-    pub(in crate::client) fn end(&self, position: Option<Timestamp>) {
-        let position = position.filter(|_| !self.client.has(Planted::ForgetCommittedReads));
+    pub(in crate::client) fn unregister(&self, position: Option<Timestamp>) {
+        let position = position.filter(|_| !self.client.has_planted_bug(Planted::ForgetCommittedReads));
         let committed = position.map(|position| (position, self.set.lock().spans.to_list()));
-        self.client.inner.conflicts.close(self.start_ts, committed);
+        self.client.inner.conflicts.unregister_txn(self.start_ts, committed);
     }
 }
 
@@ -122,8 +130,8 @@ impl Drop for TrackedReads {
         // committed.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();
-            let last_timestamp = || self.client.inner.recent.lock().0;
-            self.end(Some(if phase == Phase::Committing { commit_horizon(last_timestamp()) } else { snapshot }));
+            let last_timestamp = || self.client.inner.recent_ts.lock().0;
+            self.unregister(Some(if phase == Phase::Committing { max_commit_ts(last_timestamp()) } else { snapshot }));
         }
     }
 }
@@ -161,14 +169,14 @@ impl Client {
     /// Records a serializable read of `key` by [`Client::get_latest`]; call it before the read. That read has no
     /// timestamp, so a background task fetches a timestamp from PD to place it in the serial order.
     pub fn track_latest_read(&self, key: &[u8]) {
-        if !self.inner.conflicts.add_unstamped(key) {
+        if !self.inner.conflicts.add_untimestamped_read(key) {
             return;
         }
         let client = self.clone();
         let task = async move {
-            while client.inner.conflicts.begin_stamp() {
+            while client.inner.conflicts.stage_untimestamped_reads() {
                 if let Ok(position) = client.timestamp().await {
-                    client.inner.conflicts.stamp(position);
+                    client.inner.conflicts.timestamp_staged_reads(position);
                 }
                 client.inner.clock.sleep(STAMP_PAUSE).await;
             }

@@ -12,8 +12,8 @@ use crate::{
     client::{
         Client,
         backoff::Backoff,
-        locks::resolver::LockWait,
-        read::{unexpected, wrong_answer},
+        locks::resolver::LockResolveState,
+        read::{unexpected_key_error, wrong_answer},
         route::Deadline,
     },
     error::KeyErrorClass,
@@ -30,13 +30,13 @@ const ROUNDS_FOR_OLDER: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Validation {
+pub(crate) struct ValidationParams {
     /// The start timestamp of the transaction whose reads are validated.
     pub(crate) start_ts: Timestamp,
     /// The snapshot that the transaction has read.
     pub(crate) snapshot: Timestamp,
     /// The intended commit timestamp.
-    pub(crate) at: Timestamp,
+    pub(crate) commit_ts: Timestamp,
     /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
     pub(crate) holds_locks: bool,
 }
@@ -47,10 +47,10 @@ impl Client {
     pub(crate) async fn validate_reads(
         &self,
         spans: &[KeyRange],
-        validation: Validation,
+        validation: ValidationParams,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let parts = self.by_region(spans, deadline).await?;
+        let parts = self.group_spans_by_region(spans, deadline).await?;
         let one = |part| self.validate_part(part, validation, false, deadline);
         stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
     }
@@ -60,17 +60,17 @@ impl Client {
     pub(in crate::client) async fn first_change(
         &self,
         spans: &[KeyRange],
-        validation: Validation,
+        validation: ValidationParams,
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
-        let parts = self.by_region(spans, deadline).await?;
+        let parts = self.group_spans_by_region(spans, deadline).await?;
         let one = |part| self.validate_part(part, validation, true, deadline);
         let changes: Vec<_> = stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).try_collect().await?;
         Ok(changes.into_iter().flatten().min())
     }
 
     /// Splits spans at the cached region boundaries, and groups them by region.
-    async fn by_region(&self, spans: &[KeyRange], deadline: Deadline) -> Result<Vec<Vec<KeyRange>>, Error> {
+    async fn group_spans_by_region(&self, spans: &[KeyRange], deadline: Deadline) -> Result<Vec<Vec<KeyRange>>, Error> {
         let mut parts: Vec<(RegionId, Vec<KeyRange>)> = Vec::new();
         for span in spans {
             let mut rest = Some(span.clone());
@@ -92,13 +92,13 @@ impl Client {
     async fn validate_part(
         &self,
         mut spans: Vec<KeyRange>,
-        validation: Validation,
+        validation: ValidationParams,
         find_first: bool,
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
-        let Validation { start_ts, snapshot, mut at, .. } = validation;
+        let ValidationParams { start_ts, snapshot, commit_ts: mut at, .. } = validation;
         let (mut backoff, mut first_change) = (Backoff::ROUTING, None);
-        let (mut wait, mut rounds) = (LockWait::on_keys(), 0);
+        let (mut wait, mut rounds) = (LockResolveState::on_keys(), 0);
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
@@ -110,7 +110,7 @@ impl Client {
                 snapshot_ts: snapshot.0,
                 find_first,
             };
-            let attempt = self.attempt(&route, Body::Validate(request), backoff.patience(), deadline).await;
+            let attempt = self.send_once(&route, Body::Validate(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {
                 return Err(wrong_answer("validation"));
@@ -136,9 +136,9 @@ impl Client {
                     if validation.holds_locks && rounds > patience {
                         return Err(Error::ReadConflict { key: lock.key });
                     }
-                    self.clear_lock(&lock, &mut wait, deadline).await?;
+                    self.resolve_or_wait(&lock, &mut wait, deadline).await?;
                 }
-                Some(refusal) => return Err(unexpected(refusal)),
+                Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
         Ok(first_change)

@@ -16,8 +16,8 @@ use crate::{
     mvcc::{MvccError, scan::PageEnd},
     planted::Planted,
     service::{
-        Call,
-        read::{bypassed_locks, page_reply, scan_refused},
+        RequestContext,
+        read::{bypassed_locks, page_reply, scan_error_reply},
     },
 };
 
@@ -33,10 +33,10 @@ impl Drop for WriteWatch<'_> {
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Starts to record the keys that are written in `range`, so that a column block built by this scan misses none.
     /// Returns `None` if the scan cannot use column blocks. Call it before taking the snapshot.
-    pub(in crate::service) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<WriteWatch<'_>> {
+    pub(in crate::service) fn watch_writes(&self, range: &KeyRange, request: &ScanRequest) -> Option<WriteWatch<'_>> {
         let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
             .then(|| WriteWatch { cache, id: cache.lock().watch(range) })
@@ -54,14 +54,14 @@ impl Call<'_> {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
         if let Err(refused) = self.check_timestamp(read_ts).await? {
-            return Ok(scan_refused(refused));
+            return Ok(scan_error_reply(refused));
         }
-        let watch = self.watch(range, request);
+        let watch = self.watch_writes(range, request);
         let snapshot = self.warm_up_snapshot(range).await?;
-        if let Err(refused) = self.check_age(read_ts).await? {
-            return Ok(scan_refused(refused));
+        if let Err(refused) = self.check_safe_point(read_ts).await? {
+            return Ok(scan_error_reply(refused));
         }
-        Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
+        Ok(Reply { chunk: None, ..self.scan_page_via_blocks(watch, &snapshot, range, request) })
     }
 
     /// Returns a snapshot from which to fill a cache for `range`. If the request allows any replica, it may be stale.
@@ -79,7 +79,7 @@ impl Call<'_> {
 
     /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see
     /// `watch`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
-    pub(in crate::service) fn page_through_blocks(
+    pub(in crate::service) fn scan_page_via_blocks(
         &self,
         watch: Option<WriteWatch<'_>>,
         snapshot: &RegionSnapshot,
@@ -94,7 +94,7 @@ impl Call<'_> {
             // Fall back to the engine, even after a decoding error. That may be in a column that this request does not
             // need.
             Ok(None) | Err(MvccError::Pushdown(_)) => self.page(snapshot, range, request),
-            Err(fault) => scan_refused(fault.into()),
+            Err(fault) => scan_error_reply(fault.into()),
         }
     }
 
@@ -107,7 +107,7 @@ impl Call<'_> {
         range: &KeyRange,
         request: &ScanRequest,
     ) -> Result<Option<Reply>, MvccError> {
-        let Some(scan) = &self.inner.scan else { return Ok(None) };
+        let Some(scan) = &self.inner.pushdown_scan else { return Ok(None) };
         let read = BlockRead { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
         let now = self.inner.clock.now();
         let offer = |(block, changed): (Block, Vec<Bytes>)| {
@@ -130,8 +130,8 @@ impl Call<'_> {
                             block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
                         Block::build(&read, &local_range, wider, limits)?.map(offer)
                     }
-                    None if self.inner.plant.has(Planted::StaleBlock) => Some((block, Vec::new())),
-                    None if self.inner.plant.has(Planted::SkipNewerRows) && block.rules_out(&request.wanted) => {
+                    None if self.inner.planted_bug.has(Planted::StaleBlock) => Some((block, Vec::new())),
+                    None if self.inner.planted_bug.has(Planted::SkipNewerRows) && block.rules_out(&request.wanted) => {
                         Some((block, Vec::new()))
                     }
                     None => Some((block, changed)),
@@ -151,7 +151,7 @@ impl Call<'_> {
             Err(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
         };
         let (chunk, rows) = block.page(&read, &part, (&request.pushdown, &request.wanted), &layer)?;
-        if part == block.range && changed.len() > limits.fold_above() {
+        if part == block.range && changed.len() > limits.rebuild_threshold() {
             offer(block.fold(&read, &layer)?);
         }
         let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };

@@ -18,7 +18,7 @@ use super::Caches;
 use crate::{
     RegionStore,
     row_cache::{LARGEST_VALUE_BYTES, Segment},
-    service::{Call, Inner},
+    service::{Inner, RequestContext},
 };
 
 /// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
@@ -60,7 +60,7 @@ pub(in crate::service) struct FillQueue {
     has_task: bool,
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Queues the rows of a point read for loading into the row cache, unless they are cached or too large. `rows` has
     /// each key with the length of its value.
     pub(in crate::service) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
@@ -93,12 +93,12 @@ impl Inner {
         if !std::mem::replace(&mut queue.has_task, true) {
             drop(queue);
             let (caches, store) = (Arc::clone(&self.caches), Arc::clone(&self.store));
-            self.spawn.offload(Box::new(move || drain(&caches, &*store)));
+            self.spawn.offload(Box::new(move || drain_fill_queue(&caches, &*store)));
         }
     }
 }
 
-fn drain(caches: &Caches, store: &dyn RegionStore) {
+fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     let next = || {
         let mut queue = caches.fills.lock();
         queue.has_task = !queue.misses.is_empty();
@@ -113,7 +113,7 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
         if let Some(region) = region {
             let fill = CacheFill { caches, store, miss: &miss, region: &region.range };
             fill.read_ahead();
-            fill.missed_keys();
+            fill.load_missed_keys();
         }
     }
 }
@@ -139,24 +139,24 @@ impl CacheFill<'_> {
             let cache = cache.read();
             cache.first_missing(&start, &start).filter(|_| cache.has_spare_room() && bounds.contains(&start))?;
             drop(cache);
-            start = self.segment_from(start).filter(|end| !end.is_empty())?;
+            start = self.load_segment(start).filter(|end| !end.is_empty())?;
         }
         Some(())
     }
 
-    fn missed_keys(&self) -> Option<()> {
+    fn load_missed_keys(&self) -> Option<()> {
         let (cache, CacheMiss { first, last, .. }) = (&self.caches.rows, self.miss);
         let missed = cache.read().first_missing(first, last)?;
-        let mut start = self.start_around(&missed).unwrap_or(missed);
+        let mut start = self.segment_start_around(&missed).unwrap_or(missed);
         for _ in 0..MAX_SEGMENTS {
-            let end = self.segment_from(start).filter(|end| !end.is_empty() && end <= last)?;
+            let end = self.load_segment(start).filter(|end| !end.is_empty() && end <= last)?;
             start = cache.read().first_missing(&end, last)?;
         }
         Some(())
     }
 
     /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
-    fn start_around(&self, key: &Bytes) -> Option<Bytes> {
+    fn segment_start_around(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
         let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);
         drop(cache);
@@ -165,7 +165,7 @@ impl CacheFill<'_> {
     }
 
     /// Loads one segment from `start` on into the row cache, and returns its end key.
-    fn segment_from(&self, start: Bytes) -> Option<Bytes> {
+    fn load_segment(&self, start: Bytes) -> Option<Bytes> {
         let mut cache = self.caches.rows.write();
         let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);
         drop(cache);

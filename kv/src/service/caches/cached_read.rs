@@ -61,7 +61,7 @@ impl Service {
             return None;
         }
         drop(cache);
-        values.filter(|_| self.end_cached(read, &self.cached_reads().follower_gets))
+        values.filter(|_| self.validate_cached_read(read, &self.cached_reads().follower_gets))
     }
 
     /// Returns up to `limit` rows from the start of `span`, or from its end if `reverse`. Returns `None` unless the row
@@ -98,7 +98,8 @@ impl Service {
                 ScanStop::Unknown(_) | ScanStop::Gap => return None,
             }
         }
-        self.end_cached(read, &self.cached_reads().follower_scans).then(|| (PackedRows::new(buffer, rows), rest))
+        self.validate_cached_read(read, &self.cached_reads().follower_scans)
+            .then(|| (PackedRows::new(buffer, rows), rest))
     }
 
     /// Returns the counters of the reads that the row cache has answered without a request.
@@ -118,7 +119,7 @@ impl Service {
         if read.ts == Timestamp::ZERO {
             return None;
         }
-        if !read.is_follower && !inner.plant.has(Planted::CachedWithoutMaxTs) {
+        if !read.is_follower && !inner.planted_bug.has(Planted::CachedWithoutMaxTs) {
             if !inner.pd_time.is_plausible(read.ts) {
                 return None;
             }
@@ -133,20 +134,20 @@ impl Service {
     /// Returns the region if this store holds its lease, or, as a follower, has caught up with the read's timestamp.
     fn readable_region(&self, read: CachedRead) -> Option<Arc<Region>> {
         let inner = &*self.inner;
-        let at = if inner.plant.has(Planted::CachedAboveResolvedTs) { Timestamp::ZERO } else { read.ts };
+        let at = if inner.planted_bug.has(Planted::CachedAboveResolvedTs) { Timestamp::ZERO } else { read.ts };
         if read.is_follower { inner.store.past_region(&read.target, at) } else { inner.store.leased(&read.target) }
     }
 
     /// Returns whether a finished read is valid: the replica can still serve it, and garbage collection cannot have
     /// removed a version that it had to see. Counts a follower's valid read in `follower_count`.
-    fn end_cached(&self, read: CachedRead, follower_count: &AtomicU64) -> bool {
+    fn validate_cached_read(&self, read: CachedRead, follower_count: &AtomicU64) -> bool {
         if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
             return false;
         }
         let count = if read.is_follower { follower_count } else { &self.cached_reads().leader_reads };
         count.fetch_add(1, Ordering::Relaxed);
         if read.is_follower {
-            self.inner.past.served.fetch_add(1, Ordering::Relaxed);
+            self.inner.follower_reads.served.fetch_add(1, Ordering::Relaxed);
         }
         true
     }

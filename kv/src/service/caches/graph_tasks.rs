@@ -12,7 +12,7 @@ use crate::{
     Clock, RegionStore, Spawn,
     graphs::{GraphId, MAX_CHANGED},
     mvcc::{MvccError, Reader},
-    service::Call,
+    service::RequestContext,
 };
 
 /// The number of entries that one step adds to a graph: about a tenth of a second of work.
@@ -27,7 +27,7 @@ struct GraphTask {
     id: GraphId,
     graph: SharedGraph,
     /// The keys that the task has not reached yet.
-    rest: KeyRange,
+    remaining_range: KeyRange,
 }
 
 /// Fills a new graph from one engine snapshot. When it is dropped, the graph becomes ready for the keys that it has.
@@ -39,7 +39,7 @@ struct GraphBuild {
 /// One pass over the changed keys of a graph.
 struct GraphUpdate(GraphTask);
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Starts to fill the graph that `GraphCache::begin_build` has registered for `range`.
     pub(in crate::service) fn start_build(&self, id: GraphId, graph: SharedGraph, range: KeyRange) {
         let task = self.graph_task(id, graph, range);
@@ -55,7 +55,15 @@ impl Call<'_> {
 
     fn graph_task(&self, id: GraphId, graph: SharedGraph, rest: KeyRange) -> GraphTask {
         let (caches, store) = (Arc::clone(&self.inner.caches), Arc::clone(&self.inner.store));
-        GraphTask { caches, store, clock: Arc::clone(&self.inner.clock), target: self.target, id, graph, rest }
+        GraphTask {
+            caches,
+            store,
+            clock: Arc::clone(&self.inner.clock),
+            target: self.target,
+            id,
+            graph,
+            remaining_range: rest,
+        }
     }
 }
 
@@ -88,23 +96,28 @@ impl GraphBuild {
     fn step(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
         let (mut graph, mut entries) = (task.graph.write(), 0);
-        let walked = Reader::new(&*snapshot.engine).committed(&task.rest, Timestamp::MAX, MAX_CHANGED, |key, value| {
-            graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
-            entries += 1;
-            Ok(entries < STEP_ENTRIES)
-        });
+        let walked = Reader::new(&*snapshot.engine).committed(
+            &task.remaining_range,
+            Timestamp::MAX,
+            MAX_CHANGED,
+            |key, value| {
+                graph.vectors.set(key, Some(value)).map_err(MvccError::Pushdown)?;
+                entries += 1;
+                Ok(entries < STEP_ENTRIES)
+            },
+        );
         let Ok(Some(walked)) = walked else {
             // The graph may now have entries beyond the range that the cache knows of.
             task.caches.graphs.lock().abandon(task.id);
             return walked.map(|_| false);
         };
-        graph.recent.raise_floor(walked.newest_ts);
+        graph.recent_versions.raise_floor(walked.newest_ts);
         let bytes = graph.vectors.bytes();
         drop(graph);
         let step = (walked.range.end, bytes);
         let rest = task.caches.graphs.lock().built(task.id, step, &walked.changed, task.clock.now());
         task.caches.rebalance();
-        Ok(rest.map(|rest| task.rest = rest).is_some())
+        Ok(rest.map(|rest| task.remaining_range = rest).is_some())
     }
 }
 
@@ -117,9 +130,9 @@ impl Drop for GraphBuild {
 impl GraphUpdate {
     fn step(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
-        let changes = task.caches.graphs.lock().next_changes(task.id, &task.rest, STEP_ENTRIES);
+        let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, STEP_ENTRIES);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
-        task.rest.start = [&last[..], &[0u8][..]].concat().into();
+        task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
         let (reader, mut taken) = (Reader::new(&*snapshot.engine), Vec::new());
         for (key, write) in changes {
             if reader.lock(&key)?.is_some() {
@@ -132,7 +145,7 @@ impl GraphUpdate {
                 task.caches.graphs.lock().remove(task.id);
                 return Err(MvccError::Pushdown(reason));
             }
-            graph.recent.add(key.clone(), commit_ts);
+            graph.recent_versions.add(key.clone(), commit_ts);
             taken.push((key, write));
         }
         let graph = task.graph.read();

@@ -18,7 +18,7 @@ use raftstore::{
 use smallvec::SmallVec;
 
 use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
-use super::{Call, pushed_commits::PushedCommits};
+use super::{RequestContext, pushed_commits::PushedCommits};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
@@ -27,7 +27,7 @@ use crate::{
     mvcc::Reader,
     planted::Planted,
     row_cache::RowCache,
-    tickets::TicketTable,
+    tickets::SequenceCache,
 };
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
@@ -35,13 +35,13 @@ use crate::{
 const RUN_OPS: usize = 64;
 
 /// The graph of one range of a vector index, with the versions that it has taken in last.
-pub(super) struct Graph {
+pub(super) struct CachedGraph {
     pub(super) vectors: Box<dyn VectorGraph>,
-    pub(super) recent: RecentVersions,
+    pub(super) recent_versions: RecentVersions,
 }
 
 /// A graph that searches and a background task share. Lock it before the cache of graphs, never after.
-pub(super) type SharedGraph = Arc<RwLock<Graph>>;
+pub(super) type SharedGraph = Arc<RwLock<CachedGraph>>;
 
 /// A store's volatile caches. The column blocks, the graphs, the row cache and the change feed's index are updated from
 /// the engine's writes.
@@ -52,7 +52,7 @@ pub(super) struct Caches {
     pub(super) rows: RwLock<RowCache>,
     pub(super) fills: Mutex<FillQueue>,
     pub(super) cached_reads: CachedReadCounts,
-    pub(super) tickets: Mutex<TicketTable>,
+    pub(super) tickets: Mutex<SequenceCache>,
     pub(super) feed: Mutex<FeedIndex>,
     pub(super) pushed_commits: Mutex<PushedCommits>,
 }
@@ -71,12 +71,12 @@ impl Caches {
 
 impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
-        self.feed.lock().writing(ops);
+        self.feed.lock().before_write(ops);
     }
 
     fn written(&self, ops: &[WriteOp]) {
-        self.feed.lock().written(ops);
-        let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| extent(run)).flatten()));
+        self.feed.lock().after_write(ops);
+        let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| key_bounds(run)).flatten()));
         let runs = SmallVec::<[_; 1]>::from_iter(runs);
         let mut blocks = self.blocks.lock();
         for (run, extent) in &runs {
@@ -102,12 +102,12 @@ impl Observer for Caches {
 
     fn restored(&self, range: &KeyRange) {
         self.ingested(range);
-        self.feed.lock().restored(range);
+        self.feed.lock().on_snapshot_applied(range);
     }
 }
 
 /// Returns the lowest and the highest user key of `ops`, or `None` unless each operation has a single key.
-fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
+fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     let mut keys = ops.iter().map(|op| match op {
         WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
         WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
@@ -122,11 +122,11 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 /// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
 pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`announce_read`) and
     /// check the leader lease, or the values may be stale.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
-        let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
+        let ts = if self.inner.planted_bug.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
     }
 

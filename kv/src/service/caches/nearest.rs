@@ -11,7 +11,7 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
-use super::Graph;
+use super::CachedGraph;
 use crate::{
     DistanceToQuery, KeyTest, Reply, VectorSearch,
     graphs::{GraphNeed, RecentVersions},
@@ -20,8 +20,8 @@ use crate::{
         scan::{PageEnd, scan_page},
     },
     service::{
-        Call,
-        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_refused, spec},
+        RequestContext,
+        read::{MAX_PAGE_BYTES, bypassed_locks, page_reply, scan_error_reply, spec},
     },
 };
 
@@ -69,7 +69,7 @@ impl NearestEntries {
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Returns the nearest entries of the first part of `range`. A store without vector search returns all of them.
     pub(in crate::service) fn nearest_page(
         &self,
@@ -78,21 +78,21 @@ impl Call<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Reply {
-        let page = match self.inner.node.vectors.get() {
+        let page = match self.inner.node.vector_search.get() {
             Some(vectors) => self.search(&**vectors, snapshot, range, request, search),
             None => Ok(self.page(snapshot, range, request)),
         };
-        page.unwrap_or_else(|fault| scan_refused(fault.into()))
+        page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
 
     /// Serves a request that only starts to build the graph for `range`. The reply has no entries, so any replica may
     /// do this, even a lagging one.
     pub(in crate::service) async fn prepare_graph(&self, range: &KeyRange, index: &[u8]) -> Result<Reply, RegionError> {
         let snapshot = self.warm_up_snapshot(range).await?;
-        let vectors = self.inner.node.vectors.get();
-        Ok(match vectors.map_or(Ok(false), |vectors| self.build_graph(&**vectors, &snapshot, range, index)) {
+        let vectors = self.inner.node.vector_search.get();
+        Ok(match vectors.map_or(Ok(false), |vectors| self.start_build_if_needed(&**vectors, &snapshot, range, index)) {
             Ok(is_building) => page_reply(PageEnd::Done, u64::from(is_building), Vec::new()),
-            Err(fault) => scan_refused(fault.into()),
+            Err(fault) => scan_error_reply(fault.into()),
         })
     }
 
@@ -104,7 +104,7 @@ impl Call<'_> {
         request: &ScanRequest,
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
-        self.build_graph(vectors, snapshot, range, &search.index)?;
+        self.start_build_if_needed(vectors, snapshot, range, &search.index)?;
         let (read_ts, seen) = (Timestamp(request.read_ts), bypassed_locks(request.own, request.passed.clone()));
         let mut nearest = NearestEntries::new(vectors, search)?;
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
@@ -159,7 +159,7 @@ impl Call<'_> {
         // in the graph until the search has ended.
         let graph = graph.read();
         let mut keys = cache.lock().changed(id, &part)?;
-        keys.extend(graph.recent.newer_than(read_ts, &part)?);
+        keys.extend(graph.recent_versions.newer_than(read_ts, &part)?);
         keys.sort_unstable();
         keys.dedup();
         let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
@@ -170,7 +170,7 @@ impl Call<'_> {
 
     /// Starts to build the graph for this region's part of the index that contains `range`, if it needs one. Returns
     /// whether that graph is still to come.
-    fn build_graph(
+    fn start_build_if_needed(
         &self,
         vectors: &dyn VectorSearch,
         snapshot: &RegionSnapshot,
@@ -186,11 +186,11 @@ impl Call<'_> {
         if need != GraphNeed::Build {
             return Ok(need == GraphNeed::Wait);
         }
-        if !is_large(snapshot, &index_range)? {
+        if !is_worth_a_graph(snapshot, &index_range)? {
             return Ok(false);
         }
         let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
-        let graph = Arc::new(RwLock::new(Graph { vectors, recent: RecentVersions::default() }));
+        let graph = Arc::new(RwLock::new(CachedGraph { vectors, recent_versions: RecentVersions::default() }));
         let mut cache = cache.lock();
         // Another search may have started the build in the meantime.
         if cache.need(index, &index_range, now) == GraphNeed::Build {
@@ -203,7 +203,7 @@ impl Call<'_> {
 }
 
 /// Returns whether `range` has enough entries for a graph, or so many deleted ones that a scan is slow.
-fn is_large(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
+fn is_worth_a_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
     let mut entries = 0;
     let walked = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
         entries += 1;

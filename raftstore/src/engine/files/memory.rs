@@ -30,12 +30,12 @@ impl MemoryFiles {
     }
 
     /// Returns the whole contents of a file.
-    pub(in crate::engine) fn whole(&self, folder: &str, file: &str) -> Result<Bytes, EngineError> {
+    pub(in crate::engine) fn read_all(&self, folder: &str, file: &str) -> Result<Bytes, EngineError> {
         self.read(folder, file, 0, usize::MAX)
     }
 }
 
-fn missing(folder: &str, file: &str) -> EngineError {
+fn not_found_error(folder: &str, file: &str) -> EngineError {
     EngineError::Io(format!("{folder}/{file}: it is not there"))
 }
 
@@ -47,7 +47,7 @@ impl Files for MemoryFiles {
 
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError> {
         let mut folders = self.0.lock();
-        let folder = folders.get_mut(folder).ok_or_else(|| missing(folder, file))?;
+        let folder = folders.get_mut(folder).ok_or_else(|| not_found_error(folder, file))?;
         folder.durable = false;
         folder.files.entry(file.into()).or_default().extend_from_slice(bytes);
         Ok(())
@@ -55,13 +55,13 @@ impl Files for MemoryFiles {
 
     fn read(&self, folder: &str, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError> {
         let folders = self.0.lock();
-        let bytes = folders.get(folder).and_then(|f| f.files.get(file)).ok_or_else(|| missing(folder, file))?;
+        let bytes = folders.get(folder).and_then(|f| f.files.get(file)).ok_or_else(|| not_found_error(folder, file))?;
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
         Ok(Bytes::copy_from_slice(&bytes[from..from.saturating_add(most).min(bytes.len())]))
     }
 
     fn sync(&self, folder: &str) -> Result<(), EngineError> {
-        self.0.lock().get_mut(folder).ok_or_else(|| missing(folder, ""))?.durable = true;
+        self.0.lock().get_mut(folder).ok_or_else(|| not_found_error(folder, ""))?.durable = true;
         Ok(())
     }
 

@@ -20,7 +20,7 @@ use librocksdb_sys as ffi;
 use parking_lot::Mutex;
 use rocksdb::{AsRawPtr, DB};
 
-use super::{family, file_error, io};
+use super::{cf_handle, engine_error, file_error};
 use crate::{
     engine::{
         Cf, EngineError,
@@ -33,7 +33,7 @@ use crate::{
 pub(super) struct StateLedger {
     ledger: Arc<SyncLedger>,
     /// The number of the last sync. The lock also lets only one thread at a time record files.
-    syncs: Mutex<u64>,
+    last_sync: Mutex<u64>,
 }
 
 /// Returns the path of the manifest that the file CURRENT names; `None` if either is missing.
@@ -78,7 +78,7 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
 impl StateLedger {
     /// Fails with `Corrupt` if the recovered database lacks a sync that the ledger has.
     pub(super) fn open(db: &DB, ledger: Arc<SyncLedger>) -> Result<StateLedger, EngineError> {
-        let value = db.get_cf(family(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY).map_err(io)?;
+        let value = db.get_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY).map_err(engine_error)?;
         let syncs = value.and_then(|value| value.try_into().ok()).map_or(0, u64::from_be_bytes);
         if syncs < ledger.state_syncs() {
             return Err(EngineError::Corrupt(format!(
@@ -87,17 +87,17 @@ impl StateLedger {
                 ledger.state_syncs()
             )));
         }
-        let state_ledger = StateLedger { ledger, syncs: Mutex::new(syncs) };
+        let state_ledger = StateLedger { ledger, last_sync: Mutex::new(syncs) };
         state_ledger.record_files(db)?;
         Ok(state_ledger)
     }
 
     /// Syncs the write-ahead log, and enters that in the ledger.
     pub(super) fn sync(&self, db: &DB) -> Result<(), EngineError> {
-        let mut syncs = self.syncs.lock();
+        let mut syncs = self.last_sync.lock();
         *syncs += 1;
-        db.put_cf(family(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(io)?;
-        db.flush_wal(true).map_err(io)?;
+        db.put_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(engine_error)?;
+        db.flush_wal(true).map_err(engine_error)?;
         self.ledger.set_state_syncs(*syncs).map_err(|e| file_error(db.path(), &e))?;
         drop(syncs);
         self.record_files(db)
@@ -105,7 +105,7 @@ impl StateLedger {
 
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
     pub(super) fn record_files(&self, db: &DB) -> Result<(), EngineError> {
-        let _only_recorder = self.syncs.lock();
+        let _only_recorder = self.last_sync.lock();
         let record = || {
             let Some(manifest) = current_manifest(db.path())? else { return Ok(()) };
             self.record_file(&manifest)?;
@@ -119,7 +119,7 @@ impl StateLedger {
                 }
             }
             let mut earlier = self.ledger.files_in(db.path()).into_iter().filter(|file| !live.contains(&file.path));
-            earlier.try_for_each(|file| self.ledger.forget(&file.path))
+            earlier.try_for_each(|file| self.ledger.remove_entry(&file.path))
         };
         match record() {
             // RocksDB has just replaced the manifest. The next call records the new one.

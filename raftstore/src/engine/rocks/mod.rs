@@ -129,7 +129,7 @@ impl RocksEngine {
         integrity: DamageDetection,
     ) -> Result<Self, EngineError> {
         let DamageDetection { ledger, damage } = integrity;
-        super::writable_directory(directory)?;
+        super::ensure_writable_directory(directory)?;
         ledger.iter().try_for_each(|ledger| integrity::check_files(ledger, directory))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let families = CF_NAMES.map(|(cf, name)| {
@@ -170,16 +170,18 @@ impl RocksEngine {
     }
 
     /// Ingests the files. RocksDB syncs them and takes ownership of them.
-    fn take_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
+    fn ingest_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        self.db.ingest_external_file_cf_opts(self.family(cf)?, &options, paths).map_err(reporting(&self.damage))?;
+        self.db
+            .ingest_external_file_cf_opts(self.cf_handle(cf)?, &options, paths)
+            .map_err(damage_reporter(&self.damage))?;
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
         self.record_files()
     }
 
-    fn family(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
-        family(&self.db, cf)
+    fn cf_handle(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
+        cf_handle(&self.db, cf)
     }
 }
 
@@ -236,7 +238,8 @@ fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     }
     if matches!(cf, None | Some(Cf::Data)) {
         // SST files record this name, and RocksDB ignores the prefix filter of a file with another name.
-        let groups = SliceTransform::create("flaredb.KeyGroup.8", group_of, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
+        let groups =
+            SliceTransform::create("flaredb.KeyGroup.8", key_prefix, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
         options.set_prefix_extractor(groups);
     }
     table.set_whole_key_filtering(cf != Some(Cf::Data));
@@ -245,7 +248,7 @@ fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     options
 }
 
-fn group_of(key: &[u8]) -> &[u8] {
+fn key_prefix(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(GROUP_SUFFIX_LEN)]
 }
 
@@ -292,7 +295,7 @@ fn file_error(path: &Path, error: &std::io::Error) -> EngineError {
     EngineError::Io(format!("{}: {error}", path.display()))
 }
 
-fn io(error: rocksdb::Error) -> EngineError {
+fn engine_error(error: rocksdb::Error) -> EngineError {
     match error.kind() {
         rocksdb::ErrorKind::Corruption => EngineError::Corrupt(error.to_string()),
         _ => EngineError::Io(error.to_string()),
@@ -300,7 +303,7 @@ fn io(error: rocksdb::Error) -> EngineError {
 }
 
 /// Reports `error` as damage if it is a failed checksum, and returns it.
-fn report(damage: &DamageSlot, error: EngineError) -> EngineError {
+fn report_damage(damage: &DamageSlot, error: EngineError) -> EngineError {
     if let EngineError::Corrupt(reason) = &error {
         damage.report(Severity::BadChecksum, reason);
     }
@@ -308,8 +311,8 @@ fn report(damage: &DamageSlot, error: EngineError) -> EngineError {
 }
 
 /// Returns a function that converts an error of the open database, and reports it if it is damage.
-fn reporting(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
-    move |error| report(damage, io(error))
+fn damage_reporter(damage: &DamageSlot) -> impl Fn(rocksdb::Error) -> EngineError {
+    move |error| report_damage(damage, engine_error(error))
 }
 
 /// Returns the end of a range as an explicit key, which RocksDB requires. An empty `end` means "unbounded", and becomes
@@ -319,7 +322,7 @@ fn end_key(end: &[u8]) -> &[u8] {
     if end.is_empty() { &AFTER_ALL } else { end }
 }
 
-fn family(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
+fn cf_handle(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
     let name = CF_NAMES[cf as usize].1;
     db.cf_handle(name).ok_or_else(|| EngineError::Corrupt(format!("column family {name} is missing")))
 }
@@ -328,7 +331,7 @@ fn family(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
 ///
 /// Such a range is deleted key by key. RocksDB keeps each range tombstone in memory, outside of its caches, until a
 /// compaction drops it. Every dropped temporary table would leave two.
-fn few_keys(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
+fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&[u8]>) -> Option<Vec<Vec<u8>>> {
     const KEYS_MAX: usize = 256;
     const BYTES_MAX: usize = 256 << 10;
     let mut options = ReadOptions::default();
@@ -356,7 +359,7 @@ impl Engine for RocksEngine {
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         let mut writes = rocksdb::WriteBatch::default();
-        let families = [self.family(Cf::Data)?, self.family(Cf::Lock)?, self.family(Cf::Meta)?];
+        let families = [self.cf_handle(Cf::Data)?, self.cf_handle(Cf::Lock)?, self.cf_handle(Cf::Meta)?];
         for (position, op) in batch.ops.iter().enumerate() {
             match op {
                 WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
@@ -367,7 +370,7 @@ impl Engine for RocksEngine {
                     if range.is_empty() {
                         continue;
                     }
-                    match few_keys(&self.db, family, &range)
+                    match keys_if_small_range(&self.db, family, &range)
                         .filter(|_| !batch.ops[..position].iter().any(is_put_in_range))
                     {
                         Some(keys) => keys.iter().for_each(|key| writes.delete_cf(family, key)),
@@ -376,9 +379,9 @@ impl Engine for RocksEngine {
                 }
             }
         }
-        self.observer.writing(&batch.ops);
-        self.db.write(writes).map_err(reporting(&self.damage))?;
-        self.observer.written(&batch.ops);
+        self.observer.before_write(&batch.ops);
+        self.db.write(writes).map_err(damage_reporter(&self.damage))?;
+        self.observer.after_write(&batch.ops);
         Ok(())
     }
 
@@ -391,13 +394,15 @@ impl Engine for RocksEngine {
     }
 
     fn pause_compactions(&self) -> Result<(), EngineError> {
-        let pause = |cf| self.db.set_options_cf(self.family(cf)?, &[("disable_auto_compactions", "true")]).map_err(io);
+        let pause = |cf| {
+            self.db.set_options_cf(self.cf_handle(cf)?, &[("disable_auto_compactions", "true")]).map_err(engine_error)
+        };
         CF_NAMES.into_iter().try_for_each(|(cf, _)| pause(cf))
     }
 
     fn statistics(&self) -> Vec<super::Statistic> {
         let statistic = |(property, name, help): (&str, &'static str, &'static str)| {
-            let value = |cf| self.db.property_int_value_cf(self.family(cf).ok()?, property).ok()?;
+            let value = |cf| self.db.property_int_value_cf(self.cf_handle(cf).ok()?, property).ok()?;
             let values = CF_NAMES.iter().filter_map(|(cf, family)| Some((*family, value(*cf)?))).collect();
             super::Statistic { name, help, values }
         };
@@ -412,7 +417,8 @@ impl Engine for RocksEngine {
         let mut debt = 0;
         for (cf, _) in CF_NAMES {
             for (property, (low, high)) in measures {
-                let value = self.db.property_int_value_cf(self.family(cf)?, property).map_err(io)?.unwrap_or(0);
+                let value =
+                    self.db.property_int_value_cf(self.cf_handle(cf)?, property).map_err(engine_error)?.unwrap_or(0);
                 debt = debt.max((value.clamp(low, high) - low) * 100 / (high - low));
             }
         }
@@ -421,8 +427,8 @@ impl Engine for RocksEngine {
 
     fn sync(&self) -> Result<(), EngineError> {
         match &self.ledger {
-            Some(ledger) => ledger.sync(&self.db).map_err(|error| report(&self.damage, error)),
-            None => self.db.flush_wal(true).map_err(reporting(&self.damage)),
+            Some(ledger) => ledger.sync(&self.db).map_err(|error| report_damage(&self.damage, error)),
+            None => self.db.flush_wal(true).map_err(damage_reporter(&self.damage)),
         }
     }
 
@@ -430,7 +436,7 @@ impl Engine for RocksEngine {
         let range = [Range::new(start, end_key(end))];
         let mut total = 0;
         for cf in [Cf::Data, Cf::Lock] {
-            total += self.db.get_approximate_sizes_cf(self.family(cf)?, &range).iter().sum::<u64>();
+            total += self.db.get_approximate_sizes_cf(self.cf_handle(cf)?, &range).iter().sum::<u64>();
         }
         Ok(total)
     }
@@ -445,7 +451,7 @@ impl Engine for RocksEngine {
         let options = file_options(table_options(), None);
         parts::export(&*self.files, snapshot, range, folder, &mut |file| {
             let writer = SstFileWriter::create(&options);
-            writer.open(directory.join(file)).map_err(io)?;
+            writer.open(directory.join(file)).map_err(engine_error)?;
             Ok(Box::new(SstFile(writer)))
         })
     }
@@ -462,15 +468,15 @@ impl Engine for RocksEngine {
             fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
             links.push(link);
         }
-        if links.is_empty() { Ok(()) } else { self.take_files(cf, links) }
+        if links.is_empty() { Ok(()) } else { self.ingest_files(cf, links) }
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
         let (path, options) = (self.scratch_file(), file_options(table_options(), Some(Cf::Data)));
         let mut writer = SstFileWriter::create(&options);
-        writer.open(&path).map_err(io)?;
-        let written =
-            records(&mut |key, value| writer.put(key, value).map_err(io)).and_then(|()| writer.finish().map_err(io));
+        writer.open(&path).map_err(engine_error)?;
+        let written = records(&mut |key, value| writer.put(key, value).map_err(engine_error))
+            .and_then(|()| writer.finish().map_err(engine_error));
         let file = written.and_then(|()| fs::read(&path).map_err(|e| file_error(&path, &e)));
         // If this fails, the file is removed at the next start.
         let _ = fs::remove_file(&path);
@@ -480,7 +486,7 @@ impl Engine for RocksEngine {
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
         let path = self.scratch_file();
         fs::write(&path, file).map_err(|e| file_error(&path, &e))?;
-        self.take_files(cf, vec![path])
+        self.ingest_files(cf, vec![path])
     }
 }
 
@@ -489,10 +495,10 @@ struct SstFile<'a>(SstFileWriter<'a>);
 
 impl PartWriter for SstFile<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
-        self.0.put(key, value).map_err(io)
+        self.0.put(key, value).map_err(engine_error)
     }
     fn finish(mut self: Box<Self>) -> Result<(), EngineError> {
-        self.0.finish().map_err(io)
+        self.0.finish().map_err(engine_error)
     }
 }
 
@@ -520,14 +526,15 @@ impl RocksSnapshot {
         if !upper.is_empty() {
             options.set_iterate_upper_bound(upper);
         }
-        let iterator = family(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
+        let iterator = cf_handle(&self.db, cf).map(|family| self.snapshot.raw_iterator_cf_opt(family, options));
         Box::new(RocksCursor { iterator, damage: &self.damage })
     }
 }
 
 impl Snapshot for RocksSnapshot {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.snapshot.get_pinned_cf(family(&self.db, cf)?, key).map_err(reporting(&self.damage))?;
+        let value =
+            self.snapshot.get_pinned_cf(cf_handle(&self.db, cf)?, key).map_err(damage_reporter(&self.damage))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
@@ -558,7 +565,7 @@ impl<'a> RocksCursor<'a> {
         if iterator.valid() {
             return Ok(true);
         }
-        iterator.status().map_err(reporting(self.damage))?;
+        iterator.status().map_err(damage_reporter(self.damage))?;
         Ok(false)
     }
 
@@ -631,7 +638,7 @@ mod tests {
             engine.write(WriteBatch { ops: vec![WriteOp::DeleteRange(Cf::Data, "k".into(), "l".into())] }).unwrap();
             assert!(!engine.snapshot().cursor(Cf::Data, b"", b"").seek_to_first().unwrap());
             let property =
-                |name: &str| engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), name).unwrap();
+                |name: &str| engine.db.property_int_value_cf(engine.cf_handle(Cf::Data).unwrap(), name).unwrap();
             let point_deletions = property("rocksdb.num-deletes-active-mem-table").unwrap();
             let entries = property("rocksdb.num-entries-active-mem-table").unwrap();
             assert_eq!(entries - point_deletions - u64::from(count), tombstones, "{count} keys");
@@ -650,7 +657,7 @@ mod tests {
         drop(snapshot);
         // RocksDB must not rewrite the ingested file: no compaction is pending or running, and the files are unchanged.
         for property in ["rocksdb.compaction-pending", "rocksdb.num-running-compactions"] {
-            assert_eq!(engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), property), Ok(Some(0)));
+            assert_eq!(engine.db.property_int_value_cf(engine.cf_handle(Cf::Data).unwrap(), property), Ok(Some(0)));
         }
         assert_eq!(files(), ingested);
     }

@@ -25,7 +25,7 @@ use proto::{
 
 use super::{
     PAGE_BYTES, catalog_ranges, data_ranges,
-    live_keys::{LiveTables, TableStorage, large_objects_of, system_table},
+    live_keys::{LiveTables, TableStorage, large_object_storage_id, system_table},
 };
 
 /// A reader of all changes that a restore needs, from a timestamp on.
@@ -34,7 +34,7 @@ pub struct ChangeLog {
     position: Timestamp,
     /// The permanent tables at `position`, by the keys of their descriptors.
     tables: BTreeMap<Bytes, TableStorage>,
-    live: LiveTables,
+    live_tables: LiveTables,
 }
 
 /// What the catalog commits of one step have changed.
@@ -51,11 +51,11 @@ impl SchemaChanges {
         let storage = |descriptor: &Option<Bytes>| descriptor.as_deref().map_or(Ok(None), TableStorage::decode);
         if system_table(&key) == Some(DESCRIPTORS) {
             let (before, after) = (storage(&old_value)?, storage(&value)?);
-            let added = after.iter().flat_map(|table| table.added_since(before.as_ref()));
+            let added = after.iter().flat_map(|table| table.ranges_added_since(before.as_ref()));
             self.new_ranges.extend(added.map(|range| (range, commit_ts)));
             self.tables.insert((commit_ts, key), after);
         } else if let (None, Some(object)) = (old_value, value) {
-            self.new_ranges.extend(large_objects_of(&object)?.map(|id| (store::rows_of(id), commit_ts)));
+            self.new_ranges.extend(large_object_storage_id(&object)?.map(|id| (store::rows_of(id), commit_ts)));
         }
         Ok(())
     }
@@ -71,14 +71,14 @@ impl ChangeLog {
                 tables.extend(TableStorage::decode(&value)?.map(|table| (Bytes::copy_from_slice(&key), table)));
             }
         }
-        let mut log = ChangeLog { client, position: since, tables, live: LiveTables::default() };
+        let mut log = ChangeLog { client, position: since, tables, live_tables: LiveTables::default() };
         log.collect_live_tables();
         Ok(log)
     }
 
     fn collect_live_tables(&mut self) {
-        self.live = LiveTables::default();
-        self.tables.values().for_each(|table| self.live.add(table));
+        self.live_tables = LiveTables::default();
+        self.tables.values().for_each(|table| self.live_tables.add(table));
     }
 
     /// Returns the timestamp up to which all changes were read.
@@ -94,7 +94,7 @@ impl ChangeLog {
     ) -> Result<(), E> {
         let until = self.client.timestamp().await.map_err(SqlError::from)?;
         let schema = self.schema_changes(until).await?;
-        schema.tables.values().flatten().for_each(|table| self.live.add(table));
+        schema.tables.values().flatten().for_each(|table| self.live_tables.add(table));
 
         let mut ranges = Vec::from_iter(catalog_ranges().chain(data_ranges()));
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
@@ -102,7 +102,8 @@ impl ChangeLog {
         while let Some(page) = feed.next_page().await.map_err(SqlError::from)? {
             // Rows of an invisible range are either never needed, or are copied when it becomes visible. Deletions are
             // always kept, because a backup may hold the row.
-            let needed = page.into_iter().filter(|change| change.value.is_none() || self.live.admits(&change.key));
+            let needed =
+                page.into_iter().filter(|change| change.value.is_none() || self.live_tables.allows_key(&change.key));
             let logged = |Change { key, commit_ts, value, .. }| LoggedChange { key, commit_ts: commit_ts.0, value };
             sink(needed.map(logged).collect()).await?;
         }

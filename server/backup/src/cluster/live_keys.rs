@@ -58,10 +58,10 @@ impl TableStorage {
     /// Returns the key prefixes of the table with this stored descriptor, or `None` for a temporary table.
     pub(super) fn decode(descriptor: &[u8]) -> SqlResult<Option<Self>> {
         let table = record::decode(descriptor)?;
-        Ok((!is_temporary(&table.schema)).then(|| Self::of(&table)))
+        Ok((!is_temporary(&table.schema)).then(|| Self::from_descriptor(&table)))
     }
 
-    fn of(table: &TableDescriptor) -> Self {
+    fn from_descriptor(table: &TableDescriptor) -> Self {
         let on_expressions = table.expression_indexes.iter().map(|index| index.id);
         TableStorage {
             id: table.storage_id,
@@ -70,7 +70,7 @@ impl TableStorage {
     }
 
     /// Returns the key ranges that the table has gained since it was stored as `before`.
-    pub(super) fn added_since(&self, before: Option<&Self>) -> Vec<KeyRange> {
+    pub(super) fn ranges_added_since(&self, before: Option<&Self>) -> Vec<KeyRange> {
         match before.filter(|before| before.id == self.id) {
             None => vec![table_range(SQL_KEYSPACE, self.id)],
             Some(before) => {
@@ -95,7 +95,7 @@ impl LiveTables {
     }
 
     /// Returns `false` if `key` is a row or an index entry, but of none of these tables and indexes.
-    pub(super) fn admits(&self, key: &[u8]) -> bool {
+    pub(super) fn allows_key(&self, key: &[u8]) -> bool {
         match split_prefix(key) {
             None => false,
             Some((SQL_KEYSPACE, storage_id, index, _))
@@ -126,7 +126,7 @@ impl LiveKeys {
         for (key, value) in catalog.rows() {
             match system_table(key) {
                 Some(DESCRIPTORS) => TableStorage::decode(value)?.iter().for_each(|table| live.tables.add(table)),
-                Some(OBJECTS) => live.large_objects.extend(large_objects_of(value)?),
+                Some(OBJECTS) => live.large_objects.extend(large_object_storage_id(value)?),
                 _ => {}
             }
         }
@@ -142,13 +142,13 @@ impl LiveKeys {
             Some((SQL_KEYSPACE, storage_id, ..)) if storage_id >= large_object::storage_id(FIRST_USER_TABLE) => {
                 self.large_objects.contains(&storage_id)
             }
-            _ => self.tables.admits(key),
+            _ => self.tables.allows_key(key),
         }
     }
 }
 
 /// If the stored object is a database, returns the storage id of its large objects.
-pub(super) fn large_objects_of(object: &[u8]) -> SqlResult<Option<u32>> {
+pub(super) fn large_object_storage_id(object: &[u8]) -> SqlResult<Option<u32>> {
     let object = object::decode(object)?;
     Ok((object.kind == ObjectKind::Database).then(|| large_object::storage_id(object.id)))
 }
@@ -167,10 +167,10 @@ mod tests {
     #[test]
     fn a_new_storage_id_adds_the_whole_table_and_a_new_index_only_itself() {
         let table = storage(100, &[101, 102]);
-        assert_eq!(table.added_since(None), [table_range(SQL_KEYSPACE, 100)]);
-        assert_eq!(table.added_since(Some(&storage(200, &[101, 102]))), [table_range(SQL_KEYSPACE, 100)]);
-        assert_eq!(table.added_since(Some(&storage(100, &[101, 103]))), [index_range(SQL_KEYSPACE, 100, 102)]);
-        assert!(table.added_since(Some(&table)).is_empty());
+        assert_eq!(table.ranges_added_since(None), [table_range(SQL_KEYSPACE, 100)]);
+        assert_eq!(table.ranges_added_since(Some(&storage(200, &[101, 102]))), [table_range(SQL_KEYSPACE, 100)]);
+        assert_eq!(table.ranges_added_since(Some(&storage(100, &[101, 103]))), [index_range(SQL_KEYSPACE, 100, 102)]);
+        assert!(table.ranges_added_since(Some(&table)).is_empty());
     }
 
     #[test]

@@ -92,7 +92,7 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
 }
 
 /// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
-fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
+fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     holes.sort_by(|a, b| a.start.cmp(&b.start));
     let (mut left, mut start) = (Vec::new(), range.start);
     for hole in holes {
@@ -109,7 +109,7 @@ fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 pub async fn begin_backup(gateway: &Gateway) -> SqlResult<BackupPlan> {
     let hold = hold::take(gateway.client()).await?;
     let txn = gateway.client().begin().await?;
-    pin(gateway, txn.start_ts());
+    pin_snapshot(gateway, txn.start_ts());
     store::next_id(&txn).await?;
     let catalog = store::load(&txn).await?;
     let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
@@ -122,7 +122,7 @@ pub async fn begin_backup(gateway: &Gateway) -> SqlResult<BackupPlan> {
     // Release 0.1.0 refuses to restore statistics.
     let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
     let statistics = Vec::from_iter(has_statistics.then_some(statistics));
-    let ranges = [statistics, without(tables, holes), vec![namespaces]].concat();
+    let ranges = [statistics, subtract_ranges(tables, holes), vec![namespaces]].concat();
     Ok(BackupPlan {
         hold,
         ts: txn.start_ts(),
@@ -140,7 +140,7 @@ pub async fn renew_backup(gateway: &Gateway, hold: u64, ts: Timestamp) -> SqlRes
         return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
     hold::renew(gateway.client(), hold).await?;
-    pin(gateway, ts);
+    pin_snapshot(gateway, ts);
     Ok(())
 }
 
@@ -150,7 +150,7 @@ pub async fn end_backup(gateway: &Gateway, hold: u64) -> SqlResult<()> {
 }
 
 /// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
-fn pin(gateway: &Gateway, ts: Timestamp) {
+fn pin_snapshot(gateway: &Gateway, ts: Timestamp) {
     let (snapshot, term) = (gateway.client().begin_at(ts), gateway.config().clock.sleep(hold::TERM));
     gateway.config().spawn.spawn(Box::pin(async move {
         term.await;
@@ -184,6 +184,6 @@ mod tests {
     fn holes_may_nest_and_touch() {
         let holes =
             vec![KeyRange::new("m", "p"), KeyRange::new("a", "c"), KeyRange::new("n", "o"), KeyRange::new("p", "q")];
-        assert_eq!(without(KeyRange::new("a", "z"), holes), [KeyRange::new("c", "m"), KeyRange::new("q", "z")]);
+        assert_eq!(subtract_ranges(KeyRange::new("a", "z"), holes), [KeyRange::new("c", "m"), KeyRange::new("q", "z")]);
     }
 }

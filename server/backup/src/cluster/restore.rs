@@ -24,35 +24,35 @@ use super::{catalog_ranges, catalog_rows, data_ranges, live_keys::system_table, 
 const IDS_AT_ONCE: u64 = 1 << 20;
 
 #[derive(PartialEq)]
-enum Stage {
+enum RestoreStage {
     NotBegun,
     Loading,
     Finished,
 }
 
-fn refused(message: &str) -> SqlError {
+fn wrong_state_error(message: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn misplaced() -> SqlError {
+fn misplaced_keys_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a file of the backup has keys that do not belong into it")
 }
 
-async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
+async fn read_stage(txn: &Txn, backup: Timestamp) -> SqlResult<RestoreStage> {
     match counter(txn, RESTORED).await? {
-        None => Ok(Stage::NotBegun),
+        None => Ok(RestoreStage::NotBegun),
         Some(other) if other != backup.0 => {
             let earlier = format!("the cluster has received another restore (--to-time {})", Timestamp(other));
-            Err(refused(&format!("{earlier}: repeat that one, or restore into a new cluster")))
+            Err(wrong_state_error(&format!("{earlier}: repeat that one, or restore into a new cluster")))
         }
-        Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(Stage::Loading),
-        Some(_) => Ok(Stage::Finished),
+        Some(_) if counter(txn, NEXT_ID).await? == Some(RESTORING) => Ok(RestoreStage::Loading),
+        Some(_) => Ok(RestoreStage::Finished),
     }
 }
 
 /// Returns whether the cluster has never had a table, other object, role or namespace. Only then is it certain that no
 /// node has cached or written anything under an id that the backup uses.
-async fn is_new(txn: &Txn) -> SqlResult<bool> {
+async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
     let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
     for database in Vec::from_iter(store::load(txn).await?.databases().map(|database| database.id)) {
         if !catalog::large_object::LargeObjects::new(txn.clone(), database).is_empty().await? {
@@ -78,17 +78,21 @@ fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
 /// 55000 if the cluster is not new.
 pub async fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
     let txn = gateway.client().begin().await?;
-    match stage(&txn, backup).await? {
-        Stage::Finished => return gateway.publish(store::version(&txn).await?.into()).await.map(|()| false),
-        Stage::Loading => {}
-        Stage::NotBegun if !is_new(&txn).await? => {
-            return Err(refused("the cluster has or had tables, roles or other objects: restore into a new cluster"));
+    match read_stage(&txn, backup).await? {
+        RestoreStage::Finished => return gateway.publish(store::version(&txn).await?.into()).await.map(|()| false),
+        RestoreStage::Loading => {}
+        RestoreStage::NotBegun if !is_cluster_empty(&txn).await? => {
+            return Err(wrong_state_error(
+                "the cluster has or had tables, roles or other objects: restore into a new cluster",
+            ));
         }
         // The change log would miss the rows that the restore loads.
-        Stage::NotBegun if schedule::read(&txn).await?.is_some() => {
-            return Err(refused("the cluster has a backup schedule: remove it, and set it again after the restore"));
+        RestoreStage::NotBegun if schedule::read_state(&txn).await?.is_some() => {
+            return Err(wrong_state_error(
+                "the cluster has a backup schedule: remove it, and set it again after the restore",
+            ));
         }
-        Stage::NotBegun => {
+        RestoreStage::NotBegun => {
             set_counter(&txn, RESTORED, backup.0)?;
             set_counter(&txn, NEXT_ID, RESTORING)?;
             store::commit(&txn).await?;
@@ -112,13 +116,13 @@ pub async fn split_for_restore(gateway: &Gateway, borders: Vec<Bytes>) -> SqlRes
 pub async fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> SqlResult<()> {
     let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
     if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
-        return Err(misplaced());
+        return Err(misplaced_keys_error());
     }
     // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
     // delayed, it is older than anything written after the restore and cannot overwrite that.
     let txn = gateway.client().begin().await?;
-    if stage(&txn, backup).await? != Stage::Loading {
-        return Err(refused("no restore of this backup is under way"));
+    if read_stage(&txn, backup).await? != RestoreStage::Loading {
+        return Err(wrong_state_error("no restore of this backup is under way"));
     }
     Ok(gateway.client().load(txn.start_ts(), run, false).await?)
 }
@@ -127,16 +131,16 @@ pub async fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -
 pub async fn finish_restore(gateway: &Gateway, backup: Timestamp, catalog: &SortedRun) -> SqlResult<()> {
     let txn = gateway.client().begin().await?;
     let mut version = store::version(&txn).await?;
-    match stage(&txn, backup).await? {
-        Stage::NotBegun => return Err(refused("no restore of this backup is under way")),
-        Stage::Finished => return gateway.publish(version.into()).await,
-        Stage::Loading => {}
+    match read_stage(&txn, backup).await? {
+        RestoreStage::NotBegun => return Err(wrong_state_error("no restore of this backup is under way")),
+        RestoreStage::Finished => return gateway.publish(version.into()).await,
+        RestoreStage::Loading => {}
     }
     catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
     let ranges = Vec::from_iter(catalog_ranges());
     for (key, value) in catalog.rows() {
         if !ranges.iter().any(|range| range.contains(key)) {
-            return Err(misplaced());
+            return Err(misplaced_keys_error());
         }
         txn.put(key.to_vec(), restored_record(key, value)?)?;
         txn.make_room().await?;

@@ -68,12 +68,12 @@ fn key() -> Bytes {
 }
 
 /// Returns the name of the service safe point of the schedule with this id.
-fn service(id: u64) -> String {
+fn safe_point_service(id: u64) -> String {
     format!("backup-{id}")
 }
 
 /// Returns the state of the schedule as `txn` sees it, if there is a schedule.
-pub(super) async fn read(txn: &Txn) -> SqlResult<Option<BackupScheduleState>> {
+pub(super) async fn read_state(txn: &Txn) -> SqlResult<Option<BackupScheduleState>> {
     txn.get(&key()).await?.map(|stored| record_of(&stored)).transpose()
 }
 
@@ -91,7 +91,7 @@ fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
 
 /// Returns the backup schedule with its progress, or `None` if there is none.
 pub async fn backup_schedule(gateway: &Gateway) -> SqlResult<Option<BackupScheduleState>> {
-    read(&gateway.client().begin().await?).await
+    read_state(&gateway.client().begin().await?).await
 }
 
 /// Returns how far the scheduled backups are, or `None` without a schedule.
@@ -113,7 +113,7 @@ pub async fn check_backup_schedule(gateway: &Gateway, schedule: &BackupSchedule)
 /// The commit raises the catalog version. So gateways need not poll for a schedule while there is none.
 pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) -> SqlResult<()> {
     let txn = gateway.client().begin().await?;
-    let old = read(&txn).await?;
+    let old = read_state(&txn).await?;
     let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|schedule| schedule.location.clone());
     let (continued, ended) = match old {
         Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
@@ -128,7 +128,7 @@ pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSched
     let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
     txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
     if let Some(ended) = ended {
-        gateway.client().remove_service_safe_point(&service(ended.id)).await?;
+        gateway.client().remove_service_safe_point(&safe_point_service(ended.id)).await?;
     }
     gateway.publish(version).await
 }
@@ -136,7 +136,7 @@ pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSched
 /// Makes this gateway carry out the schedule, unless there is none or another live gateway does.
 pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<ScheduleClaim> {
     let txn = gateway.client().begin().await?;
-    let Some(state) = read(&txn).await? else { return Ok(ScheduleClaim::NoSchedule) };
+    let Some(state) = read_state(&txn).await? else { return Ok(ScheduleClaim::NoSchedule) };
     if state.owner != 0 && state.owner != gateway.id() && gateway.config().pd.gateway_alive(state.owner).await? {
         return Ok(ScheduleClaim::OwnedElsewhere);
     }
@@ -166,7 +166,7 @@ pub struct BackupTerm {
     schedule: BackupSchedule,
 }
 
-fn superseded() -> SqlError {
+fn superseded_error() -> SqlError {
     let message = "the backup schedule was changed, or another node has taken it over";
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -190,18 +190,18 @@ impl BackupTerm {
     /// Returns the stored state and PD's time. Fails with 55000 if the term has ended.
     pub async fn state(&self) -> SqlResult<(BackupScheduleState, Timestamp)> {
         let txn = self.gateway.client().begin().await?;
-        Ok((self.state_in(&txn).await?, txn.start_ts()))
+        Ok((self.read_state_in(&txn).await?, txn.start_ts()))
     }
 
-    async fn state_in(&self, txn: &Txn) -> SqlResult<BackupScheduleState> {
-        read(txn).await?.filter(|state| state.term == self.term).ok_or_else(superseded)
+    async fn read_state_in(&self, txn: &Txn) -> SqlResult<BackupScheduleState> {
+        read_state(txn).await?.filter(|state| state.term == self.term).ok_or_else(superseded_error)
     }
 
     /// Changes the stored state. `change` may run more than once. Fails with 55000 if the term has ended.
     pub async fn update(&self, change: impl Fn(&mut BackupScheduleState)) -> SqlResult<()> {
         for _ in 0..ATTEMPTS {
             let txn = self.gateway.client().begin().await?;
-            let mut state = self.state_in(&txn).await?;
+            let mut state = self.read_state_in(&txn).await?;
             change(&mut state);
             txn.put(key(), versioned(&state))?;
             match store::commit(&txn).await {
@@ -217,12 +217,12 @@ impl BackupTerm {
     ///
     /// Success proves that none of these changes has been deleted so far. Otherwise it fails with 72000.
     pub async fn keep_changes(&self, since: Timestamp) -> SqlResult<()> {
-        let (client, name) = (self.gateway.client(), service(self.id));
+        let (client, name) = (self.gateway.client(), safe_point_service(self.id));
         client.set_service_safe_point(&name, since, Duration::from_millis(self.schedule.catch_up_ms)).await?;
         // An operator may have removed the schedule just before the call above.
         if backup_schedule(&self.gateway).await?.is_none_or(|state| state.id != self.id) {
             client.remove_service_safe_point(&name).await?;
-            return Err(superseded());
+            return Err(superseded_error());
         }
         Ok(())
     }

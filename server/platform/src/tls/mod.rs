@@ -79,7 +79,7 @@ pub struct Tls {
 struct LoadedConfig {
     server: ServerConfig,
     client: Arc<ClientConfig>,
-    binding: ScramServerAuth,
+    channel_binding: ScramServerAuth,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
 }
@@ -130,7 +130,7 @@ impl Tls {
         config.alpn_protocols = vec![protocol.to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
         let subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
-        Ok(AcceptedConnection { stream, subject, binding: loaded.binding.clone() })
+        Ok(AcceptedConnection { stream, subject, binding: loaded.channel_binding.clone() })
     }
 
     /// Performs the client side of a TLS handshake with the gRPC port at `address`. The server must present a node
@@ -156,7 +156,7 @@ impl Tls {
         Subject::of(&self.current().chain[0])
     }
 
-    fn renewed(&self) -> io::Result<LoadedConfig> {
+    fn reload_and_check(&self) -> io::Result<LoadedConfig> {
         let loaded = load(&self.files).map_err(io::Error::other)?;
         self.node_address.get().map_or(Ok(()), |address| loaded.check_node(address))?;
         Ok(loaded)
@@ -168,7 +168,7 @@ impl Tls {
         let (mut current, versions) = (self.current.lock(), self.files.versions());
         if current.0 != versions {
             current.0 = versions;
-            match self.renewed().map(|newer| current.1 = Arc::new(newer)) {
+            match self.reload_and_check().map(|newer| current.1 = Arc::new(newer)) {
                 Ok(()) => {
                     tracing::info!(certificate = %self.files.certificate.display(), "a new certificate is in use")
                 }
@@ -237,7 +237,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     if let Err(error) = binding.configure_certificate(&pem) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
-    Ok(LoadedConfig { server, client: Arc::new(client), binding, chain, roots })
+    Ok(LoadedConfig { server, client: Arc::new(client), channel_binding: binding, chain, roots })
 }
 
 #[cfg(test)]

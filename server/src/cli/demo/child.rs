@@ -15,7 +15,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 const SUPERVISOR_VARIABLE: &str = "FLAREDB_DEMO_SUPERVISOR";
 
 /// If the demo started this process, asks the kernel to kill the process when the demo exits. Otherwise does nothing.
-pub(in crate::cli) fn end_with_supervisor() -> anyhow::Result<()> {
+pub(in crate::cli) fn exit_with_parent() -> anyhow::Result<()> {
     let Ok(supervisor) = std::env::var(SUPERVISOR_VARIABLE) else { return Ok(()) };
     set_parent_process_death_signal(Some(Signal::KILL))?;
     let parent = getppid().map(|pid| pid.as_raw_nonzero().to_string());

@@ -63,11 +63,11 @@ async fn load_and_run(nodes: &Nodes, options: &LoadOptions) -> anyhow::Result<()
     if !prepare_database(nodes).await? {
         println!("Loading TPC-C ...");
         let warehouses = format!("--warehouses={}", options.warehouses);
-        tpcc(nodes, &["init", "--split", &warehouses, TPCC_SIZE[0], TPCC_SIZE[1]]).await?;
+        run_tpcc(nodes, &["init", "--split", &warehouses, TPCC_SIZE[0], TPCC_SIZE[1]]).await?;
     }
     println!("TPC-C is running.");
     let sessions = format!("--sessions={}", TERMINALS_PER_NODE * nodes.ports().len());
-    tpcc(nodes, &["run", &sessions, &format!("--rate={}", options.rate), &format!("--seconds={RUN_SECONDS}")]).await
+    run_tpcc(nodes, &["run", &sessions, &format!("--rate={}", options.rate), &format!("--seconds={RUN_SECONDS}")]).await
 }
 
 /// Creates the extension `pg_stat_statements`, and returns whether the TPC-C data is already loaded. A row in
@@ -90,7 +90,7 @@ async fn prepare_database(nodes: &Nodes) -> anyhow::Result<bool> {
 }
 
 /// Runs `flaredb workload tpcc` against all nodes, to its end.
-async fn tpcc(nodes: &Nodes, arguments: &[&str]) -> anyhow::Result<()> {
+async fn run_tpcc(nodes: &Nodes, arguments: &[&str]) -> anyhow::Result<()> {
     let servers = Vec::from_iter(nodes.ports().iter().map(|ports| ports.sql.to_string())).join(",");
     let log = nodes.data_dir().join("workload.log");
     let mut process = ChildProcess::spawn([&["workload", "tpcc"], arguments, &["--dsn", &servers]].concat(), &log)?;

@@ -18,7 +18,7 @@ use clap::Args;
 use platform::clock::Tasks;
 use tokio::net::TcpListener;
 
-pub(super) use self::child::end_with_supervisor;
+pub(super) use self::child::exit_with_parent;
 use self::{
     load::LoadOptions,
     nodes::{Nodes, Ports},
@@ -80,7 +80,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     let (data_dir, _temporary) = match options.data_dir {
         Some(dir) => (dir, None),
         None => {
-            let temporary = TemporaryDir::make()?;
+            let temporary = TemporaryDir::create()?;
             (temporary.0.clone(), Some(temporary))
         }
     };
@@ -129,7 +129,7 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
 struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {
-    fn make() -> anyhow::Result<Self> {
+    fn create() -> anyhow::Result<Self> {
         let path = std::env::temp_dir().join(format!("flaredb-demo-{}", uuid::Uuid::new_v4()));
         std::fs::create_dir(&path).with_context(|| format!("{} cannot be made", path.display()))?;
         Ok(TemporaryDir(path))

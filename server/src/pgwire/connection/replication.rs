@@ -28,26 +28,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     pub(super) async fn replication_command(&mut self, text: &str) -> Result<bool, MessageError> {
         let Some(response) = self.session.replication_command(text).await? else { return Ok(false) };
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
-        self.notices();
+        self.write_notices();
         match response.output {
             CommandOutput::Nothing => {}
             CommandOutput::Row(fields, row) => {
-                self.fields(Some(&fields))?;
-                let encoding = self.wire.encoding;
-                self.wire.say().data_row(|out| row.encode_row_in(0, &[], encoding, out))?;
+                self.write_row_description(Some(&fields))?;
+                let encoding = self.stream.encoding;
+                self.stream.say().data_row(|out| row.encode_row_in(0, &[], encoding, out))?;
             }
             CommandOutput::Stream(mut sender) => {
-                self.wire.say().message(CopyBothResponse::new(0, 0, Vec::new()));
+                self.stream.say().message(CopyBothResponse::new(0, 0, Vec::new()));
                 let streamed = self.copy_both(&mut sender).await;
                 // The client's last feedback counts, however the stream has ended.
                 let finished = sender.finish().await;
                 streamed?;
                 finished?;
-                self.wire.say().message(CopyDone::new());
-                self.wire.say().command_complete("COPY 0".to_owned());
+                self.stream.say().message(CopyDone::new());
+                self.stream.say().command_complete("COPY 0".to_owned());
             }
         }
-        self.wire.say().command_complete(response.tag.to_owned());
+        self.stream.say().command_complete(response.tag.to_owned());
         Ok(true)
     }
 
@@ -58,11 +58,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let mut shutdown = pin!(async move { drop(phase.wait_for(|phase| *phase != Phase::Serving).await) });
         loop {
             tokio::task::consume_budget().await;
-            let has_room = self.wire.has_room();
+            let has_room = self.stream.has_room();
             let frame = tokio::select! {
                 biased;
                 () = &mut shutdown => return Err(SqlError::terminated().into()),
-                event = self.wire.exchange() => match event? {
+                event = self.stream.exchange() => match event? {
                     DuplexEvent::Message(frame) => frame,
                     DuplexEvent::Room => continue,
                     DuplexEvent::Closed => return Err(MessageError::Disconnection),
@@ -70,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 messages = sender.next(has_room) => {
                     let now_us = sender.now_us();
                     for message in messages? {
-                        self.wire.say().copy_data_with(|out| message.encode(now_us, out));
+                        self.stream.say().copy_data_with(|out| message.encode(now_us, out));
                     }
                     continue;
                 }

@@ -10,7 +10,7 @@ use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, F
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader};
+use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -44,7 +44,7 @@ pub(super) async fn run(
     output: Output,
 ) -> anyhow::Result<String> {
     match verb {
-        ClusterCommand::Status => Ok(status_table(&status(client).await?).render_one(output)),
+        ClusterCommand::Status => Ok(status_table(&fetch_status(client).await?).render_one(output)),
         ClusterCommand::WaitReady { timeout } => {
             wait_ready(client, remote, Duration::from_secs(*timeout), output).await
         }
@@ -57,11 +57,11 @@ pub(super) async fn run(
 async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
     let started = SystemClock.now();
     let unfinished = "the upgrade cannot be finalized: a node still runs a release before 0.1";
-    ensure!(status(client).await?.version.is_some(), unfinished);
+    ensure!(fetch_status(client).await?.version.is_some(), unfinished);
     let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(describe_status)?.into_inner().target;
     let progress = crate::progress::spinner(&format!("activating cluster version {target}"));
     loop {
-        let waits_for = match status(client).await {
+        let waits_for = match fetch_status(client).await {
             Ok(status) if ClusterVersion::or_first(status.version).active >= target => break,
             Ok(status) => {
                 let stores = status.stores.into_iter().filter_map(|status| status.store);
@@ -84,11 +84,11 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
 
 pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        PdCommand::Leader => pd_leader(client, output).await,
+        PdCommand::Leader => show_pd_leader(client, output).await,
     }
 }
 
-async fn status(client: &mut Client) -> anyhow::Result<ClusterStatusResponse> {
+async fn fetch_status(client: &mut Client) -> anyhow::Result<ClusterStatusResponse> {
     Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(describe_status)?.into_inner())
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
         json!(s.stores.len()),
         json!(s.regions),
         json!(s.regions_without_leader),
-        leader(s.pd_leader.as_ref()),
+        leader_value(s.pd_leader.as_ref()),
         json!(s.pd_term),
         json!(s.last_timestamp),
         json!(s.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
@@ -157,8 +157,8 @@ async fn wait_ready(
     }
 }
 
-async fn pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {
-    let s = status(client).await?;
+async fn show_pd_leader(client: &mut Client, output: Output) -> anyhow::Result<String> {
+    let s = fetch_status(client).await?;
     let peer = s.pd_leader.context("no PD leader is known")?;
     let of_leader = s.stores.iter().filter_map(|s| s.store.as_ref()).find(|store| store.id == peer.store_id);
     let mut table = Table::new(&["store", "peer", "term", "address"]);

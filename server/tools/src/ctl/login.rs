@@ -24,7 +24,7 @@ pub(super) enum LoginCommand {
 pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output) -> anyhow::Result<String> {
     let outcome = match verb {
         LoginCommand::SetPassword { role } => {
-            let verifier = postgres_protocol::password::scram_sha_256(password()?.as_bytes());
+            let verifier = postgres_protocol::password::scram_sha_256(read_password()?.as_bytes());
             client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(describe_status)?;
             format!("{role} has the new password")
         }
@@ -38,7 +38,7 @@ pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output
     Ok(table.render_one(output))
 }
 
-fn password() -> anyhow::Result<String> {
+fn read_password() -> anyhow::Result<String> {
     let password = if std::io::stdin().is_terminal() {
         let first = rpassword::prompt_password("New password: ")?;
         ensure!(first == rpassword::prompt_password("Again: ")?, "the two passwords differ");

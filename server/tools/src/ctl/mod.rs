@@ -92,7 +92,7 @@ struct WaitOptions {
 }
 
 impl WaitOptions {
-    fn limit(&self) -> Duration {
+    fn wait_timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
 }
@@ -126,11 +126,15 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
 
 /// Waits until these operators (PD's region changes) have finished, and fails if one did not succeed. Returns `None` if
 /// the PD leader has changed, because the new leader does not know them.
-async fn ended(client: &mut Client, ids: &[u64], patience: WaitOptions) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
+async fn wait_for_operators(
+    client: &mut Client,
+    ids: &[u64],
+    patience: WaitOptions,
+) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
     let started = SystemClock.now();
     let mut done = Vec::new();
     for &id in ids {
-        match one_ended(client, id, started, patience).await? {
+        match wait_for_operator(client, id, started, patience).await? {
             Some(status) => done.push(status),
             None => return Ok(None),
         }
@@ -138,7 +142,7 @@ async fn ended(client: &mut Client, ids: &[u64], patience: WaitOptions) -> anyho
     Ok(Some(done))
 }
 
-async fn one_ended(
+async fn wait_for_operator(
     client: &mut Client,
     id: u64,
     started: raftstore::Instant,
@@ -166,7 +170,7 @@ async fn one_ended(
             Ok(None) => return Ok(None),
             Err(status) => describe_status(status).to_string(),
         };
-        if SystemClock.now().since(started) >= patience.limit() {
+        if SystemClock.now().since(started) >= patience.wait_timeout() {
             anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout);
         }
         progress.set_message(trouble);
@@ -175,7 +179,7 @@ async fn one_ended(
     }
 }
 
-fn leader(peer: Option<&Peer>) -> Value {
+fn leader_value(peer: Option<&Peer>) -> Value {
     peer.filter(|p| p.store_id != 0).map_or(Value::Null, |p| json!(p.store_id))
 }
 fn hex(key: &[u8]) -> String {

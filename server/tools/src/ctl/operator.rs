@@ -52,16 +52,16 @@ pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Out
         OperatorCommand::List { all, region } => {
             let request = OperatorsRequest { id: 0, finished: *all, region_id: region.unwrap_or(0) };
             let found = client.list_operators(request).await.map_err(describe_status)?.into_inner().operators;
-            Ok(table(&found).render(output))
+            Ok(operators_table(&found).render(output))
         }
         OperatorCommand::Show { id } => {
             let found = find(client, *id).await?;
-            Ok(table(&[found]).render_one(output))
+            Ok(operators_table(&[found]).render_one(output))
         }
         OperatorCommand::Cancel { id } => {
             let request = CancelOperatorRequest { id: *id };
             let ended = client.cancel_operator(request).await.map_err(describe_status)?.into_inner().operator;
-            Ok(table(&[ended.context("PD's answer names no operator")?]).render_one(output))
+            Ok(operators_table(&[ended.context("PD's answer names no operator")?]).render_one(output))
         }
     }
 }
@@ -73,15 +73,15 @@ async fn find(client: &mut Client, id: u64) -> anyhow::Result<OperatorStatus> {
 }
 
 /// Fetches PD's operators (scheduled region changes) with these ids, and renders them as a table.
-pub(super) async fn show_ids(client: &mut Client, ids: &[u64], output: Output) -> anyhow::Result<String> {
+pub(super) async fn show_operators(client: &mut Client, ids: &[u64], output: Output) -> anyhow::Result<String> {
     let mut found = Vec::new();
     for id in ids {
         found.push(find(client, *id).await?);
     }
-    Ok(table(&found).render(output))
+    Ok(operators_table(&found).render(output))
 }
 
-pub(super) fn table(operators: &[OperatorStatus]) -> Table {
+pub(super) fn operators_table(operators: &[OperatorStatus]) -> Table {
     let mut table = Table::new(&["id", "region", "rule", "state", "age_ms", "done", "steps", "reason", "outcome"]);
     for op in operators {
         let state = OperatorState::try_from(op.state).unwrap_or(OperatorState::Running).as_str_name();

@@ -15,7 +15,7 @@ use proto::{
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
-use super::{Client, WaitOptions, describe_status, ended, hex, leader, operator, verify};
+use super::{Client, WaitOptions, describe_status, hex, leader_value, operator, verify, wait_for_operators};
 use crate::output::{Output, Table};
 
 /// The page size for fetching the list of regions.
@@ -27,7 +27,7 @@ const DESCRIBE_REGIONS_MAX: usize = 100;
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionCommand {
     /// Lists regions in key order. `region show` and `--output json` print their keys in hexadecimal.
-    List(Filter),
+    List(ListOptions),
     /// Shows one region: its replicas, their progress, its load, and the change that PD is making to it, if any.
     Show {
         /// The region's id.
@@ -47,7 +47,7 @@ pub(super) enum RegionCommand {
         #[arg(long, requires = "id")]
         at_half: bool,
         #[command(flatten)]
-        change: Change,
+        change: ChangeOptions,
     },
     /// Merges a region into an adjacent region, which keeps its id.
     Merge {
@@ -56,7 +56,7 @@ pub(super) enum RegionCommand {
         /// The target region, which takes over the source's range.
         into: u64,
         #[command(flatten)]
-        change: Change,
+        change: ChangeOptions,
     },
     /// Moves a replica from one store to another.
     Move {
@@ -69,7 +69,7 @@ pub(super) enum RegionCommand {
         #[arg(long, value_name = "STORE")]
         to: u64,
         #[command(flatten)]
-        change: Change,
+        change: ChangeOptions,
     },
     /// Compares the data of a region's replicas at the same Raft log index; fails if they differ.
     Verify {
@@ -88,13 +88,13 @@ pub(super) enum RegionCommand {
         /// The store that becomes the leader.
         store: u64,
         #[command(flatten)]
-        change: Change,
+        change: ChangeOptions,
     },
 }
 
 /// Filter and sort flags of `region list`.
 #[derive(Args, Debug)]
-pub(super) struct Filter {
+pub(super) struct ListOptions {
     /// Only regions of this SQL table: NAME, SCHEMA.NAME, or the table id used in keys.
     #[arg(long, value_name = "NAME", conflicts_with = "key")]
     table: Option<String>,
@@ -117,7 +117,7 @@ pub(super) struct Filter {
 
 /// Flags of all subcommands that change a region.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Change {
+pub(super) struct ChangeOptions {
     /// Makes the change only if the region has this epoch (as `region show` prints it).
     #[arg(long, value_name = "CONF/VERSION")]
     epoch: Option<String>,
@@ -154,18 +154,18 @@ pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Outpu
     let epoch = change.epoch.as_deref().map(parse_epoch).transpose()?;
     if change.patience.no_wait {
         let planned = client.plan(PlanRequest { kind: Some(kind), epoch }).await.map_err(describe_status)?.into_inner();
-        return operator::show_ids(client, &planned.operator_ids, output).await;
+        return operator::show_operators(client, &planned.operator_ids, output).await;
     }
-    let done = carried_out(client, kind, epoch, change.patience).await?;
+    let done = request_and_wait(client, kind, epoch, change.patience).await?;
     match region {
         Some(id) => show(&find(client, id, None).await?, output),
-        None => Ok(operator::table(&done).render(output)),
+        None => Ok(operator::operators_table(&done).render(output)),
     }
 }
 
 /// Asks PD for a region change and waits until it has finished. A change in progress is lost when the PD leader
 /// changes. The request is then sent again, if repeating it is safe.
-async fn carried_out(
+async fn request_and_wait(
     client: &mut Client,
     kind: Kind,
     mut epoch: Option<RegionEpoch>,
@@ -182,10 +182,10 @@ async fn carried_out(
     loop {
         let request = PlanRequest { kind: Some(kind.clone()), epoch };
         let planned = client.plan(request).await.map_err(describe_status)?.into_inner();
-        if let Some(done) = ended(client, &planned.operator_ids, patience).await? {
+        if let Some(done) = wait_for_operators(client, &planned.operator_ids, patience).await? {
             return Ok(done);
         }
-        if once || SystemClock.now().since(started) >= patience.limit() {
+        if once || SystemClock.now().since(started) >= patience.wait_timeout() {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
         // Retry without the expected epoch, because steps of the first attempt may already have changed the region's
@@ -194,7 +194,7 @@ async fn carried_out(
     }
 }
 
-async fn list(client: &mut Client, filter: &Filter, output: Output) -> anyhow::Result<String> {
+async fn list(client: &mut Client, filter: &ListOptions, output: Output) -> anyhow::Result<String> {
     let mut range = KeyRange::default();
     if let Some(table) = &filter.table {
         range = match table.parse() {
@@ -212,7 +212,7 @@ async fn list(client: &mut Client, filter: &Filter, output: Output) -> anyhow::R
     let on = |r: &RegionStatus, store| r.region.iter().flat_map(|r| &r.peers).any(|p| p.store_id == store);
     regions.retain(|r| filter.store.is_none_or(|store| on(r, store)));
     if filter.hot {
-        regions.sort_by_key(|r| std::cmp::Reverse(requests(r)));
+        regions.sort_by_key(|r| std::cmp::Reverse(requests_per_second(r)));
     }
     if filter.size {
         regions.sort_by_key(|r| std::cmp::Reverse(r.approximate_bytes));
@@ -256,7 +256,7 @@ pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Re
     loop {
         let request = ScanRegionsRequest { range: Some(range.clone()), limit: REGIONS_PAGE };
         let page = client.list_regions(request).await.map_err(describe_status)?.into_inner().regions;
-        let (full, end) = (page.len() == REGIONS_PAGE as usize, page.last().and_then(end_of));
+        let (full, end) = (page.len() == REGIONS_PAGE as usize, page.last().and_then(end_key));
         regions.extend(page);
         match end {
             Some(end) if full && !end.is_empty() => range.start_key = end,
@@ -265,7 +265,7 @@ pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Re
     }
 }
 
-fn end_of(status: &RegionStatus) -> Option<Bytes> {
+fn end_key(status: &RegionStatus) -> Option<Bytes> {
     Some(status.region.as_ref()?.range.as_ref()?.end_key.clone())
 }
 
@@ -306,7 +306,7 @@ fn peers(status: &RegionStatus) -> Value {
     json!(peers.map(|p| format!("{}@s{}{}", p.id, p.store_id, role(p.role))).collect::<Vec<_>>())
 }
 
-fn requests(status: &RegionStatus) -> u64 {
+fn requests_per_second(status: &RegionStatus) -> u64 {
     status.load.as_ref().map_or(0, |l| l.reads_per_s + l.writes_per_s)
 }
 
@@ -318,13 +318,13 @@ fn region_row(status: &RegionStatus) -> Vec<Value> {
         json!(hex(&range.start_key)),
         json!(hex(&range.end_key)),
         json!(format!("{}/{}", epoch.conf_ver, epoch.version)),
-        leader(status.leader.as_ref()),
+        leader_value(status.leader.as_ref()),
         json!(status.term),
         peers(status),
         json!(status.applied_index),
         json!(status.committed_index),
         json!(status.approximate_bytes),
-        json!(requests(status)),
+        json!(requests_per_second(status)),
     ]
 }
 

@@ -56,15 +56,15 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
             ensure!(!all.is_empty(), "no store {id}");
             return Ok(stores_table(&all).render_one(output));
         }
-        StoreCommand::Up { id } => change(client, *id, StoreChange::Up).await?,
+        StoreCommand::Up { id } => change_store(client, *id, StoreChange::Up).await?,
         StoreCommand::Drain { id, patience } => drain(client, *id, *patience).await?,
         StoreCommand::Remove { id, patience } => {
             let drained = match state_of(client, *id).await? {
-                StoreState::Removed => change(client, *id, StoreChange::None).await?,
+                StoreState::Removed => change_store(client, *id, StoreChange::None).await?,
                 _ => drain(client, *id, *patience).await?,
             };
             match drained.replicas {
-                0 => change(client, *id, StoreChange::Remove).await?,
+                0 => change_store(client, *id, StoreChange::Remove).await?,
                 _ => drained,
             }
         }
@@ -74,13 +74,13 @@ pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output
     Ok(stores_table(&stores).render_one(output))
 }
 
-async fn change(client: &mut Client, store_id: u64, change: StoreChange) -> anyhow::Result<StoreChangeResponse> {
+async fn change_store(client: &mut Client, store_id: u64, change: StoreChange) -> anyhow::Result<StoreChangeResponse> {
     let request = StoreChangeRequest { store_id, change: change as i32 };
     Ok(client.change_store(request).await.map_err(describe_status)?.into_inner())
 }
 
 async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {
-    let now = change(client, id, StoreChange::None).await?;
+    let now = change_store(client, id, StoreChange::None).await?;
     let state = now.store.and_then(|s| s.store).map_or(0, |s| s.state);
     Ok(StoreState::try_from(state).unwrap_or(StoreState::Up))
 }
@@ -89,7 +89,7 @@ async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::R
     let started = SystemClock.now();
     // An error of this first call is final, because it may be PD's refusal of the drain. Errors of later calls are
     // retried, because a change of the PD leader can cause them.
-    let mut now = Ok(change(client, id, StoreChange::Drain).await?);
+    let mut now = Ok(change_store(client, id, StoreChange::Drain).await?);
     let progress = crate::progress::spinner(&format!("draining store {id}"));
     loop {
         let left = match now {
@@ -100,12 +100,12 @@ async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::R
             },
             Err(error) => format!("{error:#}"),
         };
-        if SystemClock.now().since(started) >= patience.limit() {
+        if SystemClock.now().since(started) >= patience.wait_timeout() {
             bail!("store {id} is not empty after {} s: {left}", patience.timeout);
         }
         progress.set_message(left);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
-        now = change(client, id, StoreChange::None).await;
+        now = change_store(client, id, StoreChange::None).await;
     }
 }
 

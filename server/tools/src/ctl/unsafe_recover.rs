@@ -86,7 +86,7 @@ pub(super) enum UnsafeRecoverCommand {
 
 pub(super) fn run(verb: &UnsafeRecoverCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        UnsafeRecoverCommand::Survey { data_dir, out } => survey(data_dir, out, output),
+        UnsafeRecoverCommand::Survey { data_dir, out } => write_survey(data_dir, out, output),
         UnsafeRecoverCommand::Plan { lost, leave, out, surveys } => make_plan(lost, leave, out, surveys, output),
         UnsafeRecoverCommand::Apply { data_dir, plan, yes } => apply(data_dir, plan, *yes, output),
     }
@@ -109,7 +109,7 @@ fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
     Ok(LockedDataDir { store, data_dir: lock })
 }
 
-fn survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {
+fn write_survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {
     let survey = open(data_dir)?.store.survey()?;
     write(out, SURVEY_HEAD, &survey)?;
     let mut table = Table::new(&["store", "cluster", "replicas", "known_stores", "file"]);
@@ -130,8 +130,8 @@ fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], outpu
     let recovery_options = RecoveryOptions { lost: &lost, leave, plan_id: Uuid::new_v4().as_u64_pair().0 };
     let plan = plan::make(&surveys, &recovery_options).map_err(|refusal| anyhow::anyhow!(refusal))?;
     write(out, PLAN_HEAD, &plan)?;
-    warn_of(&plan);
-    Ok(show(&plan, |_| true, output))
+    print_warnings(&plan);
+    Ok(render_plan(&plan, |_| true, output))
 }
 
 fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Result<String> {
@@ -141,12 +141,12 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     let here = |rescue: &Rescue| rescue.store_id == store;
     if opened.store.is_done(&plan)? {
         eprintln!("plan {:x} was carried out on store {store} already", plan.plan_id);
-        return Ok(show(&plan, here, output));
+        return Ok(render_plan(&plan, here, output));
     }
-    warn_of(&plan);
+    print_warnings(&plan);
     if !yes {
         eprintln!("Nothing was changed on store {store}. With --yes these regions go on with its replicas alone:");
-        return Ok(show(&plan, here, output));
+        return Ok(render_plan(&plan, here, output));
     }
     let wall_ms = SystemClock.wall_ms();
     // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
@@ -157,7 +157,7 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     eprintln!("Done on store {store}. Carry the plan out on every other surviving store, then start them all.");
     let mut table = Table::new(&["region", "start", "end", "epoch", "peers"]);
     for region in &regions {
-        let mut row = borders(region);
+        let mut row = id_and_key_range(region);
         row.push(json!(epoch(region)));
         row.push(json!(region.peers.iter().map(|p| format!("{}@s{}", p.id, p.store_id)).collect::<Vec<_>>()));
         table.row(row);
@@ -165,7 +165,7 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     Ok(table.render(output))
 }
 
-fn warn_of(plan: &RecoveryPlan) {
+fn print_warnings(plan: &RecoveryPlan) {
     eprint!("{WARNING}");
     eprintln!(
         "Plan {:x}: stores {} are lost; {} regions lost their quorum, {} have one and are left alone.",
@@ -183,7 +183,7 @@ fn warn_of(plan: &RecoveryPlan) {
     }
 }
 
-fn borders(region: &Region) -> Vec<Value> {
+fn id_and_key_range(region: &Region) -> Vec<Value> {
     let range = region.range.clone().unwrap_or_default();
     vec![json!(region.id), json!(hex(&range.start_key)), json!(hex(&range.end_key))]
 }
@@ -193,7 +193,7 @@ fn epoch(region: &Region) -> String {
     format!("{}/{}", epoch.conf_ver, epoch.version)
 }
 
-fn show(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Output) -> String {
+fn render_plan(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Output) -> String {
     let mut table = Table::new(&[
         "region",
         "start",
@@ -208,7 +208,7 @@ fn show(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Output) ->
     ]);
     for rescue in plan.rescues.iter().filter(|r| which(r)) {
         let region = rescue.region.clone().unwrap_or_default();
-        let mut row = borders(&region);
+        let mut row = id_and_key_range(&region);
         let lost = |store| if plan.lost_stores.contains(&store) { " lost" } else { "" };
         row.extend([
             json!(epoch(&region)),

@@ -34,7 +34,7 @@ pub(super) async fn run(
     for id in crate::progress::bar("comparing replicas", ids.len(), "regions").wrap_iter(ids.iter()) {
         let answer = await_verification(client, *id, patience).await?;
         bad += usize::from(answer.outcome() != VerifyOutcome::Equal);
-        table.row(row(*id, &answer));
+        table.row(result_row(*id, &answer));
     }
     let text = table.render(output);
     // Print the report first, then fail so that the exit status is non-zero.
@@ -55,7 +55,7 @@ async fn await_verification(
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };
     loop {
         let answer = client.verify_region(request).await.map_err(describe_status)?.into_inner();
-        if answer.ended || SystemClock.now().since(started) >= patience.limit() {
+        if answer.ended || SystemClock.now().since(started) >= patience.wait_timeout() {
             return Ok(answer);
         }
         request.mark = answer.mark;
@@ -63,7 +63,7 @@ async fn await_verification(
     }
 }
 
-fn row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
+fn result_row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
     let Region { epoch, .. } = answer.region.clone().unwrap_or_default();
     let epoch = epoch.unwrap_or_default();
     let outcome = answer.outcome().as_str_name().trim_start_matches("VERIFY_OUTCOME_").to_lowercase();
@@ -76,11 +76,11 @@ fn row(id: u64, answer: &VerifyRegionResponse) -> Vec<Value> {
         json!(answered.iter().map(|r| r.records).max()),
         json!(answered.iter().map(|r| format!("s{}", r.store_id)).collect::<Vec<_>>()),
         json!(silent.iter().map(|r| format!("s{}: {}", r.store_id, r.trouble)).collect::<Vec<_>>()),
-        json!(answer.differences.iter().flat_map(difference).collect::<Vec<_>>()),
+        json!(answer.differences.iter().flat_map(describe_difference).collect::<Vec<_>>()),
     ]
 }
 
-fn difference(found: &ReplicaDifference) -> Vec<String> {
+fn describe_difference(found: &ReplicaDifference) -> Vec<String> {
     let who = format!("s{} differs from s{}", found.store_id, found.than_store_id);
     let of_region = (!found.region.is_empty()).then(|| format!("{who}: the region is {}", found.region));
     let ranges = found
@@ -112,6 +112,6 @@ mod tests {
         let ranges = vec![KeyRange { start_key: key.into(), end_key: Default::default() }];
         let found = ReplicaDifference { store_id: 3, than_store_id: 1, ranges, ..Default::default() };
         let expected = "s3 differs from s1 in 00000001000000670000000280 (table 103 index 2 key 80) .. the end";
-        assert_eq!(difference(&found), [expected]);
+        assert_eq!(describe_difference(&found), [expected]);
     }
 }

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use tokio_postgres::Client;
 
 use super::{
-    servers::{Source, Target},
+    servers::{SourceDatabase, TargetDatabase},
     tables::Table,
 };
 
@@ -27,16 +27,16 @@ pub(super) struct Checksum {
 pub(super) struct ChecksumBuilder {
     checksum: Checksum,
     /// The hash of the unfinished row.
-    row: Sha256,
+    row_hasher: Sha256,
 }
 
 impl ChecksumBuilder {
     /// Adds the next bytes, which may begin and end within a row.
     pub fn update(&mut self, data: &[u8]) {
         for piece in data.split_inclusive(|byte| *byte == b'\n') {
-            self.row.update(piece);
+            self.row_hasher.update(piece);
             if piece.ends_with(b"\n") {
-                let hash = self.row.finalize_reset();
+                let hash = self.row_hasher.finalize_reset();
                 let hash = hash[..].first_chunk().copied().map_or(0, u128::from_le_bytes);
                 self.checksum = Checksum { rows: self.checksum.rows + 1, sum: self.checksum.sum.wrapping_add(hash) };
             }
@@ -60,7 +60,11 @@ pub(super) async fn checksum(client: &Client, table: &Table, columns: &str) -> a
 }
 
 /// Returns the checksums of a table at the source and in the target.
-pub(super) async fn checksums(source: &Source, target: &Target, table: &Table) -> anyhow::Result<(Checksum, Checksum)> {
+pub(super) async fn checksums(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+    table: &Table,
+) -> anyhow::Result<(Checksum, Checksum)> {
     let [source_sum, target_sum] =
         [&source.client, &target.client].map(|client| checksum(client, table, &table.columns));
     futures::future::try_join(source_sum, target_sum).await.with_context(|| format!("comparing {}", table.name))

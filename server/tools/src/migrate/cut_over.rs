@@ -13,7 +13,7 @@ use tokio_postgres::{Client, error::SqlState};
 
 use super::{
     comparison::{self, Checksum, ChecksumBuilder},
-    servers::{Source, Target, texts},
+    servers::{SourceDatabase, TargetDatabase, query_texts},
     subscription::Subscription,
     tables::{self, Table},
 };
@@ -38,38 +38,38 @@ const SEQUENCE_VALUES: &str = "SELECT format('%I.%I %s', schemaname, sequencenam
                                FROM pg_sequences WHERE schemaname !~ '^pg_' ORDER BY 1";
 
 /// Returns whether a transaction of the source's database has written something and not ended yet.
-pub(super) async fn has_open_writers(source: &Source) -> anyhow::Result<bool> {
+pub(super) async fn has_open_writers(source: &SourceDatabase) -> anyhow::Result<bool> {
     let query = "SELECT '' FROM pg_stat_activity
                  WHERE datname = current_database() AND backend_xid IS NOT NULL AND usesysid IS NOT NULL
                  UNION ALL SELECT '' FROM pg_prepared_xacts WHERE database = current_database()";
-    Ok(!texts(&source.client, query).await?.is_empty())
+    Ok(!query_texts(&source.client, query).await?.is_empty())
 }
 
-async fn was_written(source: &Source, subscription: &Subscription<'_>) -> anyhow::Result<bool> {
+async fn has_source_writes(source: &SourceDatabase, subscription: &Subscription<'_>) -> anyhow::Result<bool> {
     Ok(has_open_writers(source).await? || subscription.has_unapplied_changes().await?)
 }
 
 /// Disables the subscription, and makes the target equal to the source. Returns `false` if the source was written
 /// meanwhile, and fails if the tables differ for another reason. It can be repeated.
 pub(super) async fn run(
-    source: &Source,
-    target: &Target,
+    source: &SourceDatabase,
+    target: &TargetDatabase,
     subscription: &Subscription<'_>,
     all: &[Table],
 ) -> anyhow::Result<bool> {
     subscription.disable().await?;
-    if was_written(source, subscription).await? {
+    if has_source_writes(source, subscription).await? {
         return Ok(false);
     }
     println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
     let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
-    let (sequences, mut copies) = (texts(&source.client, SEQUENCE_VALUES).await?, Vec::new());
+    let (sequences, mut copies) = (query_texts(&source.client, SEQUENCE_VALUES).await?, Vec::new());
     for table in &others {
         copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
     }
     target.client.batch_execute("SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata").await?;
     let large_objects =
-        read_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
+        hash_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
     let (mut rows, mut differences) = (0, Vec::new());
     for table in published.into_iter().chain(others.iter().copied()) {
@@ -88,9 +88,9 @@ pub(super) async fn run(
         }
     }
     copy_sequences(source, target).await?;
-    if read_large_objects(&source.client, None).await? != large_objects
-        || texts(&source.client, SEQUENCE_VALUES).await? != sequences
-        || was_written(source, subscription).await?
+    if hash_large_objects(&source.client, None).await? != large_objects
+        || query_texts(&source.client, SEQUENCE_VALUES).await? != sequences
+        || has_source_writes(source, subscription).await?
     {
         return Ok(false);
     }
@@ -106,21 +106,21 @@ pub(super) async fn run(
 }
 
 /// Returns whether the tables and large objects of both sides are equal, and if so copies the sequences again.
-pub(super) async fn verify_again(source: &Source, target: &Target) -> anyhow::Result<bool> {
-    for table in tables::to_move(source, target, true).await? {
+pub(super) async fn verify_again(source: &SourceDatabase, target: &TargetDatabase) -> anyhow::Result<bool> {
+    for table in tables::tables_to_migrate(source, target, true).await? {
         let (source_sum, target_sum) = comparison::checksums(source, target, &table).await?;
         if source_sum != target_sum {
             return Ok(false);
         }
     }
-    if read_large_objects(&source.client, None).await? != read_large_objects(&target.client, None).await? {
+    if hash_large_objects(&source.client, None).await? != hash_large_objects(&target.client, None).await? {
         return Ok(false);
     }
     copy_sequences(source, target).await.map(|()| true)
 }
 
 /// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
-async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::Result<Checksum> {
+async fn copy_table(source: &SourceDatabase, target: &TargetDatabase, table: &Table) -> anyhow::Result<Checksum> {
     let (name, from, columns) = (table.name.quoted(), table.reference(), &table.written_columns);
     let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
     target.client.batch_execute("BEGIN").await?;
@@ -144,7 +144,7 @@ async fn copy_table(source: &Source, target: &Target, table: &Table) -> anyhow::
 }
 
 /// Returns a hash of the oids and contents of a database's large objects. Also creates them in `copy_to`, if given.
-async fn read_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow::Result<Vec<u8>> {
+async fn hash_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow::Result<Vec<u8>> {
     let read = client.prepare("SELECT lo_get($1, $2, $3)").await?;
     let output = match copy_to {
         Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
@@ -177,15 +177,15 @@ async fn read_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow
 }
 
 /// Fills the materialized views that have rows at the source.
-async fn refresh_materialized_views(source: &Source, target: &Target) -> anyhow::Result<()> {
+async fn refresh_materialized_views(source: &SourceDatabase, target: &TargetDatabase) -> anyhow::Result<()> {
     /// A view's query runs with the settings that a new session of the source has.
     const SETTINGS: &str = "
         SELECT format('SELECT pg_catalog.set_config(%L, %L, true);', name, reset_val) FROM pg_settings
         WHERE name IN ('search_path', 'TimeZone', 'DateStyle', 'IntervalStyle', 'extra_float_digits', 'bytea_output',
                        'default_text_search_config')";
-    let settings = texts(&source.client, SETTINGS).await?.concat();
+    let settings = query_texts(&source.client, SETTINGS).await?.concat();
     let refresh = format!("{settings} SET LOCAL row_security = on; REFRESH MATERIALIZED VIEW");
-    let mut waiting = tables::shared_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
+    let mut waiting = tables::common_relations(source, target, "c.relkind = 'm' AND c.relispopulated").await?;
     for view in &waiting {
         target.client.batch_execute(&format!("{refresh} {} WITH NO DATA", view.quoted())).await?;
     }
@@ -208,8 +208,8 @@ async fn refresh_materialized_views(source: &Source, target: &Target) -> anyhow:
     Ok(())
 }
 
-async fn copy_sequences(source: &Source, target: &Target) -> anyhow::Result<()> {
-    for sequence in tables::shared_relations(source, target, "c.relkind = 'S'").await? {
+async fn copy_sequences(source: &SourceDatabase, target: &TargetDatabase) -> anyhow::Result<()> {
+    for sequence in tables::common_relations(source, target, "c.relkind = 'S'").await? {
         let name = sequence.quoted();
         let row = source.client.query_one(&format!("SELECT last_value, is_called FROM {name}"), &[]).await?;
         let (value, is_called): (i64, bool) = (row.try_get(0)?, row.try_get(1)?);

@@ -11,7 +11,7 @@ use platform::clock::on_thread;
 
 use super::{
     script::{self, Statement},
-    servers::{Source, digest},
+    servers::{SourceDatabase, digest},
 };
 
 /// The folders in which packages install each major version of PostgreSQL into a subfolder: Debian's, Red Hat's and
@@ -22,9 +22,9 @@ const INSTALLATION_FOLDERS: [&str; 3] = ["/usr/lib/postgresql", "/usr", "/opt/ho
 const NEWER_PREAMBLE: &str = "SET transaction_timeout = 0";
 
 /// The source's schema, without its publications and subscriptions.
-pub(super) struct Dump(pub Vec<Statement>);
+pub(super) struct SchemaDump(pub Vec<Statement>);
 
-impl Dump {
+impl SchemaDump {
     /// Returns a text that changes with the schema, and with the major version of pg_dump.
     pub fn fingerprint(&self) -> String {
         digest(&Vec::from_iter(self.0.iter().map(|statement| statement.sql.as_str())).join(";"))
@@ -40,7 +40,7 @@ fn major_version(output: &str) -> Option<u32> {
 }
 
 /// Returns the programs to try: the one on the PATH, then those of installed versions.
-fn candidates() -> Vec<PathBuf> {
+fn candidate_programs() -> Vec<PathBuf> {
     let installed = INSTALLATION_FOLDERS.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten().flatten();
     let mut installed =
         Vec::from_iter(installed.map(|entry| entry.path().join("bin/pg_dump")).filter(|at| at.exists()));
@@ -58,7 +58,7 @@ impl PgDump {
     /// Checks the program `chosen`, or looks for one. It must have at least the major version `needed`.
     pub async fn find(chosen: Option<&Path>, needed: u32) -> anyhow::Result<PgDump> {
         let mut newest = None;
-        for path in chosen.map_or_else(candidates, |path| vec![path.to_owned()]) {
+        for path in chosen.map_or_else(candidate_programs, |path| vec![path.to_owned()]) {
             match version_of(path.as_os_str()).await {
                 Some(version) if version >= needed => return Ok(PgDump(path)),
                 version => newest = newest.max(version),
@@ -72,7 +72,7 @@ impl PgDump {
     }
 
     /// Dumps the schema.
-    pub async fn schema(&self, source: &Source) -> anyhow::Result<Dump> {
+    pub async fn schema(&self, source: &SourceDatabase) -> anyhow::Result<SchemaDump> {
         let (mut command, mut connection) = (Command::new(&self.0), source.connection.clone());
         // Other users of the machine can read a program's arguments, but not its environment.
         command.envs(connection.remove("password").map(|password| ("PGPASSWORD", password)));
@@ -81,7 +81,9 @@ impl PgDump {
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
         let text = String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?;
-        Ok(Dump(script::split(&text).into_iter().filter(|statement| statement.sql != NEWER_PREAMBLE).collect()))
+        Ok(SchemaDump(
+            script::split_statements(&text).into_iter().filter(|statement| statement.sql != NEWER_PREAMBLE).collect(),
+        ))
     }
 }
 

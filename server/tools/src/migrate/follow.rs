@@ -18,7 +18,7 @@ use super::{
     MigrateOptions, cut_over,
     dump::PgDump,
     schema,
-    servers::{POLL_PAUSE, Source, Target, texts},
+    servers::{POLL_PAUSE, SourceDatabase, TargetDatabase, query_texts},
     state::{Phase, State},
     subscription::{Status, Subscription, WalPositions},
     tables::{self, Table},
@@ -77,17 +77,17 @@ impl LagMeter {
 }
 
 /// One run's view of a migration that copies or follows.
-struct Follower<'a> {
-    source: &'a Source,
-    target: &'a Target,
+struct MigrationFollower<'a> {
+    source: &'a SourceDatabase,
+    target: &'a TargetDatabase,
     subscription: Subscription<'a>,
     pg_dump: PgDump,
     /// The fingerprint of the schema that the target has.
-    schema: String,
+    schema_fingerprint: String,
     next_dump: Instant,
     next_report: Instant,
     failing_since: Option<Instant>,
-    lag: LagMeter,
+    lag_meter: LagMeter,
     /// The last result of [`WRITTEN_ROWS`], and the last time at which the source was seen writing.
     last_write: (Vec<String>, Instant),
 }
@@ -97,19 +97,19 @@ struct Follower<'a> {
 pub(super) async fn run(
     options: &MigrateOptions,
     policy: &CutOverPolicy,
-    source: &Source,
-    target: &Target,
+    source: &SourceDatabase,
+    target: &TargetDatabase,
     state: &mut State,
 ) -> anyhow::Result<bool> {
     let pg_dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?;
     if options.accept_schema_change {
         state.schema = pg_dump.schema(source).await?.fingerprint();
         // The user may also have added what the target must lack until the cut-over.
-        schema::commit(target, &schema::postponed(source).await?.removals, state, true).await?;
+        schema::commit_with_state(target, &schema::read_post_data(source).await?.removals, state, true).await?;
     }
-    let mut follower = Follower::new(source, target, state, pg_dump);
+    let mut follower = MigrationFollower::new(source, target, state, pg_dump);
     follower.check_schema().await?;
-    let tables = tables::to_move(source, target, options.skip_refused).await?;
+    let tables = tables::tables_to_migrate(source, target, options.skip_refused).await?;
     tables::check_sequences(source, target, options.skip_refused).await?;
     follower.subscription.start(&tables, &source.connection_for_nodes(options.nodes_from.as_deref())?).await?;
     follower.catch_up(&tables).await?;
@@ -126,7 +126,7 @@ pub(super) async fn run(
     }
     let verified = State { phase: Phase::Verified, ..state.clone() };
     loop {
-        follower.await_quiet(policy.quiet).await?;
+        follower.await_source_idle(policy.quiet).await?;
         match follower.cut_over(&tables, &verified, options.skip_refused).await {
             Ok(true) => break,
             Ok(false) => println!("The source was written again, so the cut-over starts anew."),
@@ -146,19 +146,19 @@ pub(super) async fn run(
     Ok(true)
 }
 
-impl<'a> Follower<'a> {
-    fn new(source: &'a Source, target: &'a Target, state: &State, pg_dump: PgDump) -> Self {
+impl<'a> MigrationFollower<'a> {
+    fn new(source: &'a SourceDatabase, target: &'a TargetDatabase, state: &State, pg_dump: PgDump) -> Self {
         let now = SystemClock.now();
-        Follower {
+        MigrationFollower {
             source,
             target,
             subscription: Subscription::new(source, target, state),
             pg_dump,
-            schema: state.schema.clone(),
+            schema_fingerprint: state.schema.clone(),
             next_dump: now,
             next_report: now,
             failing_since: None,
-            lag: LagMeter::default(),
+            lag_meter: LagMeter::default(),
             last_write: (Vec::new(), now),
         }
     }
@@ -166,7 +166,7 @@ impl<'a> Follower<'a> {
     /// Fails if the source's schema is no longer the one that the target has.
     async fn check_schema(&mut self) -> anyhow::Result<()> {
         let start = SystemClock.now();
-        if self.pg_dump.schema(self.source).await?.fingerprint() != self.schema {
+        if self.pg_dump.schema(self.source).await?.fingerprint() != self.schema_fingerprint {
             self.subscription.withdraw_unfit_tables().await?;
             bail!(
                 "the source's schema has changed, and replication does not carry that. Make the same change in the \
@@ -185,14 +185,14 @@ impl<'a> Follower<'a> {
         if SystemClock.now() >= self.next_dump {
             self.check_schema().await?;
         }
-        let written_rows = texts(&self.source.client, WRITTEN_ROWS).await?;
+        let written_rows = query_texts(&self.source.client, WRITTEN_ROWS).await?;
         let has_open_writers = cut_over::has_open_writers(self.source).await?;
         if has_open_writers || written_rows != self.last_write.0 {
             self.last_write = (written_rows, SystemClock.now());
         }
         let (status, now) = (self.subscription.status().await?, SystemClock.now());
         let positions = self.subscription.positions().await?;
-        let lag = self.lag.observe(now, &positions);
+        let lag = self.lag_meter.observe(now, &positions);
         ensure!(status.state != "disabled", "the subscription was disabled; run the command again to resume");
         self.failing_since = (status.state == "failed").then(|| self.failing_since.unwrap_or(now));
         if self.failing_since.is_some_and(|since| now.since(since) >= FAILURE_PATIENCE) {
@@ -202,21 +202,22 @@ impl<'a> Follower<'a> {
         }
         if now >= self.next_report {
             let writers = if has_open_writers { "; a writing transaction is open at the source" } else { "" };
-            println!("{}{writers}", self.progress(&status, &positions, lag).await?);
+            println!("{}{writers}", self.progress_text(&status, &positions, lag).await?);
             self.next_report = now + REPORT_INTERVAL;
         }
-        let is_recent = self.lag.applied_until.is_some_and(|until| now.since(until) <= CAUGHT_UP_LAG);
+        let is_recent = self.lag_meter.applied_until.is_some_and(|until| now.since(until) <= CAUGHT_UP_LAG);
         Ok(status.tables_copying == 0 && is_recent)
     }
 
-    async fn progress(&self, status: &Status, positions: &WalPositions, lag: Duration) -> anyhow::Result<String> {
+    async fn progress_text(&self, status: &Status, positions: &WalPositions, lag: Duration) -> anyhow::Result<String> {
         let behind = HumanBytes(positions.flushed.saturating_sub(positions.confirmed));
         Ok(match (status.state.as_str(), &status.error) {
             ("retrying" | "failed", Some(error)) => format!("waiting: {error}"),
             _ if status.tables_copying > 0 => {
                 let query = "SELECT format(', %s rows of %s', tuples_processed, relid::regclass)
                              FROM pg_stat_progress_copy WHERE datname = current_database()";
-                let (done, rows) = (status.tables - status.tables_copying, texts(&self.target.client, query).await?);
+                let (done, rows) =
+                    (status.tables - status.tables_copying, query_texts(&self.target.client, query).await?);
                 format!("copying: {done} of {} tables{}; {behind} of WAL to follow", status.tables, rows.concat())
             }
             _ => format!("following: lag {:.1} s, {behind} of WAL", lag.as_secs_f64()),
@@ -234,9 +235,9 @@ impl<'a> Follower<'a> {
     }
 
     /// Waits until the source has had no writes for the time `quiet`, and the target has all changes up to its end.
-    async fn await_quiet(&mut self, quiet: Duration) -> anyhow::Result<()> {
+    async fn await_source_idle(&mut self, quiet: Duration) -> anyhow::Result<()> {
         println!("Waiting until the source has had no writes for {} s.", quiet.as_secs());
-        while !self.poll().await? || self.lag.applied_until < Some(self.last_write.1 + quiet) {}
+        while !self.poll().await? || self.lag_meter.applied_until < Some(self.last_write.1 + quiet) {}
         Ok(())
     }
 
@@ -248,7 +249,13 @@ impl<'a> Follower<'a> {
             return Ok(false);
         }
         self.check_schema().await?;
-        schema::commit(self.target, &schema::postponed(self.source).await?.additions, verified, may_skip).await?;
+        schema::commit_with_state(
+            self.target,
+            &schema::read_post_data(self.source).await?.additions,
+            verified,
+            may_skip,
+        )
+        .await?;
         Ok(true)
     }
 }

@@ -41,7 +41,7 @@ use platform::clock::SystemClock;
 use self::{
     dump::PgDump,
     follow::CutOverPolicy,
-    servers::{Cluster, Source, Target},
+    servers::{ClusterConnection, SourceDatabase, TargetDatabase},
     state::{Phase, State},
     subscription::Subscription,
 };
@@ -128,11 +128,11 @@ fn cut_over_policy(options: &MigrateOptions) -> CutOverPolicy {
 
 /// Takes the migration from wherever it is as far as the options say.
 async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow::Result<()> {
-    let source = Source::connect(&options.from).await?;
-    let cluster = Cluster::connect(&options.to, &source.database).await?;
+    let source = SourceDatabase::connect(&options.from).await?;
+    let cluster = ClusterConnection::connect(&options.to, &source.database).await?;
     if options.check {
         let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(&source).await?;
-        return report::make(&source, &cluster, &dump).await?.conclude(options.skip_refused);
+        return report::assess(&source, &cluster, &dump).await?.conclude(options.skip_refused);
     }
     let mut begun = None;
     if let Some(target) = cluster.open_existing().await?
@@ -149,7 +149,7 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
             if options.abort {
                 return Ok(());
             }
-            schema::drop_all(&target).await?;
+            schema::reset_target(&target).await?;
             target.unlock().await?;
         }
         options.restart = false;
@@ -178,22 +178,26 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
 }
 
 /// Prints the report, and loads the roles and the schema.
-async fn begin(options: &MigrateOptions, source: &Source, cluster: &Cluster) -> anyhow::Result<(Target, State)> {
+async fn begin(
+    options: &MigrateOptions,
+    source: &SourceDatabase,
+    cluster: &ClusterConnection,
+) -> anyhow::Result<(TargetDatabase, State)> {
     let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(source).await?;
-    report::make(source, cluster, &dump).await?.conclude(options.skip_refused)?;
+    report::assess(source, cluster, &dump).await?.conclude(options.skip_refused)?;
     println!("Loading the roles and the schema.");
     let (target, state) = (cluster.open_or_create(source).await?, State::new(&source.id, dump.fingerprint()));
     ensure!(schema::is_empty(&target).await?, "the database \"{}\" is not empty", target.database);
-    let mut statements = schema::statements(source, &target, &dump).await?;
-    statements.extend(schema::postponed(source).await?.removals);
-    schema::commit(&target, &statements, &state, options.skip_refused).await?;
+    let mut statements = schema::schema_statements(source, &target, &dump).await?;
+    statements.extend(schema::read_post_data(source).await?.removals);
+    schema::commit_with_state(&target, &statements, &state, options.skip_refused).await?;
     source.lock(&state.name).await?;
     Ok((target, state))
 }
 
 /// Checks a cut-over whose run has ended before it reported success, so that the application may have gone back to the
 /// source. Aborts the migration if the two sides differ by now.
-async fn resume_cut_over(source: &Source, target: &Target, state: &State) -> anyhow::Result<()> {
+async fn resume_cut_over(source: &SourceDatabase, target: &TargetDatabase, state: &State) -> anyhow::Result<()> {
     println!("The cut-over was interrupted, so the tables are compared again.");
     if cut_over::verify_again(source, target).await? {
         return Ok(());
@@ -205,7 +209,7 @@ async fn resume_cut_over(source: &Source, target: &Target, state: &State) -> any
     )
 }
 
-async fn abort(source: &Source, target: &Target, state: State) -> anyhow::Result<()> {
+async fn abort(source: &SourceDatabase, target: &TargetDatabase, state: State) -> anyhow::Result<()> {
     ensure!(
         matches!(state.phase, Phase::Following | Phase::Aborted),
         "the migration has passed its cut-over, so \"{}\" may be in use; run the command without this flag",

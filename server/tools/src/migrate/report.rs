@@ -8,9 +8,9 @@ use anyhow::ensure;
 use indicatif::HumanBytes;
 
 use super::{
-    dump::Dump,
+    dump::SchemaDump,
     schema::{self, Diagnostics, PasswordTransfer, PostDataObjects},
-    servers::{Cluster, Locale, Source, Target, digest, texts},
+    servers::{ClusterConnection, Locale, SourceDatabase, TargetDatabase, digest, query_texts},
     state::{NAME_PREFIX, State},
     tables::{self, IS_USER_RELATION, Table},
 };
@@ -66,9 +66,9 @@ const ROLE_SUMMARIES: &str = r#"
 
 /// Prints the source's roles that the cluster lacks or has in another form. They are not changed, because other
 /// databases share them, and because NOLOGIN at the source may only serve to stop the writes.
-pub(super) async fn print_different_roles(source: &Source, target: &Target) -> anyhow::Result<()> {
-    let present = BTreeSet::from_iter(texts(&target.client, ROLE_SUMMARIES).await?);
-    let mut different = texts(&source.client, ROLE_SUMMARIES).await?;
+pub(super) async fn print_different_roles(source: &SourceDatabase, target: &TargetDatabase) -> anyhow::Result<()> {
+    let present = BTreeSet::from_iter(query_texts(&target.client, ROLE_SUMMARIES).await?);
+    let mut different = query_texts(&source.client, ROLE_SUMMARIES).await?;
     different.retain(|role| !present.contains(role));
     if !different.is_empty() {
         println!("Warning: these roles are missing or different in the cluster. The source has:");
@@ -78,29 +78,35 @@ pub(super) async fn print_different_roles(source: &Source, target: &Target) -> a
 }
 
 /// What a migration would meet.
-pub(super) struct Report {
+pub(super) struct AssessmentReport {
     /// The size of the source, in words.
-    extent: String,
+    size_summary: String,
     /// What the user must mend before the migration can begin.
-    problems: Vec<String>,
+    blockers: Vec<String>,
     diagnostics: Diagnostics,
     /// What the user should know.
     remarks: Vec<String>,
 }
 
 /// Tries the schema in a scratch database.
-async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Locale) -> anyhow::Result<Diagnostics> {
+async fn try_schema(
+    source: &SourceDatabase,
+    cluster: &ClusterConnection,
+    dump: &SchemaDump,
+    locale: &Locale,
+) -> anyhow::Result<Diagnostics> {
     let name = format!("{NAME_PREFIX}trial_{}", digest(&cluster.database));
     let drop_scratch = format!("DROP DATABASE IF EXISTS {name} WITH (FORCE)");
     cluster.client.batch_execute(&drop_scratch).await?;
     let trial = async {
         let scratch = cluster.create(&name, locale).await?;
         scratch.client.batch_execute("BEGIN").await?;
-        let mut diagnostics = schema::attempt(&scratch, &schema::statements(source, &scratch, dump).await?).await?;
+        let mut diagnostics =
+            schema::try_statements(&scratch, &schema::schema_statements(source, &scratch, dump).await?).await?;
         // After a refusal, rehearsing the cut-over would only repeat it.
         if diagnostics.refusals.is_empty() {
-            let PostDataObjects { removals, additions } = schema::postponed(source).await?;
-            diagnostics.refusals = schema::attempt(&scratch, &[removals, additions].concat()).await?.refusals;
+            let PostDataObjects { removals, additions } = schema::read_post_data(source).await?;
+            diagnostics.refusals = schema::try_statements(&scratch, &[removals, additions].concat()).await?.refusals;
         }
         scratch.client.batch_execute("ROLLBACK").await?;
         anyhow::Ok(diagnostics)
@@ -111,8 +117,8 @@ async fn try_schema(source: &Source, cluster: &Cluster, dump: &Dump, locale: &Lo
     Ok(diagnostics)
 }
 
-async fn source_problems(source: &Source, all: &[Table]) -> anyhow::Result<Vec<String>> {
-    let mut problems = texts(&source.client, SOURCE_PROBLEMS).await?;
+async fn source_problems(source: &SourceDatabase, all: &[Table]) -> anyhow::Result<Vec<String>> {
+    let mut problems = query_texts(&source.client, SOURCE_PROBLEMS).await?;
     for name in tables::relations(&source.client, UNREADABLE).await? {
         problems.push(format!("The source's role cannot read all rows of {name}."));
     }
@@ -124,13 +130,13 @@ async fn source_problems(source: &Source, all: &[Table]) -> anyhow::Result<Vec<S
     Ok(problems)
 }
 
-async fn remarks(source: &Source, cluster: &Cluster, all: &[Table]) -> anyhow::Result<Vec<String>> {
+async fn remarks(source: &SourceDatabase, cluster: &ClusterConnection, all: &[Table]) -> anyhow::Result<Vec<String>> {
     let mut remarks = Vec::from_iter(all.iter().filter_map(|table| {
         let (name, size, obstacle) = (&table.name, HumanBytes(table.bytes), table.obstacle.as_ref()?);
         Some(format!("The table {name} ({size}) is copied only at the cut-over, because {obstacle}."))
     }));
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
-    remarks.extend(texts(&source.client, &query).await?);
+    remarks.extend(query_texts(&source.client, &query).await?);
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
         PasswordTransfer::Unreadable => Some("only a superuser of the source can read them"),
@@ -143,8 +149,12 @@ async fn remarks(source: &Source, cluster: &Cluster, all: &[Table]) -> anyhow::R
 }
 
 /// Examines the source and the cluster.
-pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> anyhow::Result<Report> {
-    let all = tables::of_source(source).await?;
+pub(super) async fn assess(
+    source: &SourceDatabase,
+    cluster: &ClusterConnection,
+    dump: &SchemaDump,
+) -> anyhow::Result<AssessmentReport> {
+    let all = tables::source_tables(source).await?;
     let (mut problems, mut remarks) = (source_problems(source, &all).await?, remarks(source, cluster, &all).await?);
     let mut locale = Locale::of_source(source).await?;
     if let Some(target) = cluster.open_existing().await? {
@@ -165,13 +175,23 @@ pub(super) async fn make(source: &Source, cluster: &Cluster, dump: &Dump) -> any
     }
     let (version, size) = (source.major_version, HumanBytes(all.iter().map(|table| table.bytes).sum()));
     let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
-    Ok(Report { extent, problems, diagnostics: try_schema(source, cluster, dump, &locale).await?, remarks })
+    Ok(AssessmentReport {
+        size_summary: extent,
+        blockers: problems,
+        diagnostics: try_schema(source, cluster, dump, &locale).await?,
+        remarks,
+    })
 }
 
-impl Report {
+impl AssessmentReport {
     /// Prints the report. Fails if the migration cannot begin; with `may_skip`, refused statements do not stop it.
     pub fn conclude(self, may_skip: bool) -> anyhow::Result<()> {
-        let Report { extent, problems, diagnostics: Diagnostics { refusals, notices }, remarks } = self;
+        let AssessmentReport {
+            size_summary: extent,
+            blockers: problems,
+            diagnostics: Diagnostics { refusals, notices },
+            remarks,
+        } = self;
         println!("The database {extent}");
         for (heading, entries) in [
             ("These must be mended first", &problems),

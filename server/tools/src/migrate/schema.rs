@@ -10,9 +10,9 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::Client;
 
 use super::{
-    dump::Dump,
+    dump::SchemaDump,
     script::Statement,
-    servers::{Source, Target, is_transient, texts},
+    servers::{SourceDatabase, TargetDatabase, is_transient, query_texts},
     state::{SETTING, State},
     tables::{self, IS_USER_RELATION},
 };
@@ -133,12 +133,14 @@ pub(super) enum PasswordTransfer {
 }
 
 impl PasswordTransfer {
-    pub async fn between(source: &Source, cluster: &Client) -> anyhow::Result<PasswordTransfer> {
+    pub async fn between(source: &SourceDatabase, cluster: &Client) -> anyhow::Result<PasswordTransfer> {
         let readable = "SELECT '' WHERE has_table_privilege('pg_authid', 'SELECT')";
         let stored = "SELECT '' FROM pg_authid WHERE rolpassword IS NOT NULL";
-        Ok(if texts(&source.client, readable).await?.is_empty() {
+        Ok(if query_texts(&source.client, readable).await?.is_empty() {
             PasswordTransfer::Unreadable
-        } else if texts(cluster, stored).await?.is_empty() && !texts(&source.client, stored).await?.is_empty() {
+        } else if query_texts(cluster, stored).await?.is_empty()
+            && !query_texts(&source.client, stored).await?.is_empty()
+        {
             PasswordTransfer::Unused
         } else {
             PasswordTransfer::Copied
@@ -147,8 +149,11 @@ impl PasswordTransfer {
 }
 
 /// Returns the statements that create the roles which the cluster lacks, and those roles' names.
-async fn roles(source: &Source, target: &Target) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
-    let existing = BTreeSet::from_iter(texts(&target.client, "SELECT rolname::text FROM pg_roles").await?);
+async fn create_role_statements(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
+    let existing = BTreeSet::from_iter(query_texts(&target.client, "SELECT rolname::text FROM pg_roles").await?);
     let (mut statements, mut created) = (Vec::new(), BTreeSet::new());
     for row in source.client.query(ROLES, &[]).await? {
         let name: String = row.try_get(0)?;
@@ -175,7 +180,11 @@ async fn roles(source: &Source, target: &Target) -> anyhow::Result<(Vec<Statemen
 }
 
 /// Returns the statements that copy the settings of the database and of the `created` roles.
-async fn settings(source: &Source, target: &Target, created: &BTreeSet<String>) -> anyhow::Result<Vec<Statement>> {
+async fn setting_statements(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+    created: &BTreeSet<String>,
+) -> anyhow::Result<Vec<Statement>> {
     let (database, mut statements) = (escape_identifier(&target.database), Vec::new());
     for row in source.client.query(SETTINGS, &[]).await? {
         let (name, value): (&str, &str) = (row.try_get(2)?, row.try_get(3)?);
@@ -194,14 +203,18 @@ async fn settings(source: &Source, target: &Target, created: &BTreeSet<String>) 
 
 /// Returns the statements that create the roles, the database's properties and the schema in `target`. A role that the
 /// cluster has already stays as it is.
-pub(super) async fn statements(source: &Source, target: &Target, dump: &Dump) -> anyhow::Result<Vec<Statement>> {
-    let (mut statements, created) = roles(source, target).await?;
+pub(super) async fn schema_statements(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+    dump: &SchemaDump,
+) -> anyhow::Result<Vec<Statement>> {
+    let (mut statements, created) = create_role_statements(source, target).await?;
     for row in source.client.query(PROPERTIES, &[&target.database]).await? {
         statements.push(Statement::new(row.try_get(0)?));
     }
-    statements.extend(texts(&target.client, DEFAULT_PRIVILEGE_RESETS).await?.into_iter().map(Statement::new));
+    statements.extend(query_texts(&target.client, DEFAULT_PRIVILEGE_RESETS).await?.into_iter().map(Statement::new));
     statements.extend(dump.0.iter().cloned());
-    statements.extend(settings(source, target, &created).await?);
+    statements.extend(setting_statements(source, target, &created).await?);
     Ok(statements)
 }
 
@@ -216,7 +229,7 @@ pub(super) struct PostDataObjects {
 }
 
 /// Reads the source's [`PostDataObjects`].
-pub(super) async fn postponed(source: &Source) -> anyhow::Result<PostDataObjects> {
+pub(super) async fn read_post_data(source: &SourceDatabase) -> anyhow::Result<PostDataObjects> {
     let mut postponed = PostDataObjects::default();
     for row in source.client.query(&POSTPONED.replace("{USER}", IS_USER_RELATION), &[]).await? {
         postponed.removals.extend(row.try_get::<_, Option<String>>(0)?.map(Statement::new));
@@ -234,7 +247,7 @@ pub(super) struct Diagnostics {
 }
 
 /// Runs `statements` in the open transaction. A statement that fails is undone, and the others go on.
-pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow::Result<Diagnostics> {
+pub(super) async fn try_statements(target: &TargetDatabase, statements: &[Statement]) -> anyhow::Result<Diagnostics> {
     /// A dump hides notices, which name the indexes and parameters that have no effect.
     const NEXT: &str = "RELEASE statement; SET client_min_messages = notice; SAVEPOINT statement";
     let mut diagnostics = Diagnostics::default();
@@ -261,14 +274,14 @@ pub(super) async fn attempt(target: &Target, statements: &[Statement]) -> anyhow
 }
 
 /// Runs `statements` and stores `state`, in one transaction. Fails if a statement is refused, unless `may_skip` is set.
-pub(super) async fn commit(
-    target: &Target,
+pub(super) async fn commit_with_state(
+    target: &TargetDatabase,
     statements: &[Statement],
     state: &State,
     may_skip: bool,
 ) -> anyhow::Result<()> {
     target.client.batch_execute("BEGIN").await?;
-    let refusals = attempt(target, statements).await?.refusals;
+    let refusals = try_statements(target, statements).await?.refusals;
     if !may_skip && !refusals.is_empty() {
         target.client.batch_execute("ROLLBACK").await?;
         bail!("FlareDB refuses these statements; --skip-refused leaves them out:\n  {}", refusals.join("\n  "));
@@ -278,15 +291,15 @@ pub(super) async fn commit(
 }
 
 /// Returns whether the target has no relations and no large objects.
-pub(super) async fn is_empty(target: &Target) -> anyhow::Result<bool> {
+pub(super) async fn is_empty(target: &TargetDatabase) -> anyhow::Result<bool> {
     Ok(tables::relations(&target.client, "true").await?.is_empty()
-        && texts(&target.client, "SELECT '' FROM pg_largeobject_metadata LIMIT 1").await?.is_empty())
+        && query_texts(&target.client, "SELECT '' FROM pg_largeobject_metadata LIMIT 1").await?.is_empty())
 }
 
 /// Makes the target like a new database, and forgets the migration's state. Unlike DROP DATABASE, that is possible in
 /// `postgres` too, and keeps the locale.
-pub(super) async fn drop_all(target: &Target) -> anyhow::Result<()> {
-    let drops = texts(&target.client, &DROPS.replace("{USER}", IS_USER_RELATION)).await?;
+pub(super) async fn reset_target(target: &TargetDatabase) -> anyhow::Result<()> {
+    let drops = query_texts(&target.client, &DROPS.replace("{USER}", IS_USER_RELATION)).await?;
     let script = format!(
         "BEGIN; {}; SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata;
          CREATE SCHEMA public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC;

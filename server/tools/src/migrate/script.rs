@@ -78,7 +78,7 @@ fn token_length(text: &str) -> usize {
 }
 
 /// Returns the statements of a script, without the comments between them and without psql's own commands.
-pub(super) fn split(script: &str) -> Vec<Statement> {
+pub(super) fn split_statements(script: &str) -> Vec<Statement> {
     let (mut statements, mut start, mut at) = (Vec::new(), None, 0);
     // A semicolon ends no statement within parentheses or within a body BEGIN ATOMIC … END. pg_dump writes keywords
     // in upper case, and quotes the names that have such letters.
@@ -121,7 +121,7 @@ mod tests {
         ];
         let script =
             format!("--\n-- it's; a dump\n\\restrict key\n\n{};\n\\unrestrict key\n", statements.join(";\n-- x\n"));
-        assert_eq!(Vec::from_iter(split(&script).into_iter().map(|statement| statement.sql)), statements);
+        assert_eq!(Vec::from_iter(split_statements(&script).into_iter().map(|statement| statement.sql)), statements);
     }
 
     #[test]

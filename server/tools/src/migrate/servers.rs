@@ -68,12 +68,12 @@ pub(super) fn digest(text: &str) -> String {
 }
 
 /// Runs a query whose rows have one text each.
-pub(super) async fn texts(client: &Client, query: &str) -> anyhow::Result<Vec<String>> {
+pub(super) async fn query_texts(client: &Client, query: &str) -> anyhow::Result<Vec<String>> {
     Ok(client.query(query, &[]).await?.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
 }
 
 /// Takes an advisory lock for the rest of the session, so that two runs never work on the same `subject`.
-async fn lock(client: &Client, subject: &str) -> anyhow::Result<()> {
+async fn take_advisory_lock(client: &Client, subject: &str) -> anyhow::Result<()> {
     let key = u64::from_str_radix(&digest(&format!("flaredb migrate {subject}")), 16)?.cast_signed();
     let deadline = SystemClock.now() + LOCK_PATIENCE;
     while !client.query_one("SELECT pg_try_advisory_lock($1::int8)", &[&key]).await?.try_get::<_, bool>(0)? {
@@ -114,11 +114,11 @@ fn source_connection(dsn: &str) -> anyhow::Result<ConnectionString> {
 }
 
 async fn is_flaredb(client: &Client) -> anyhow::Result<bool> {
-    Ok(texts(client, "SELECT version()").await?.concat().contains("FlareDB"))
+    Ok(query_texts(client, "SELECT version()").await?.concat().contains("FlareDB"))
 }
 
 /// The PostgreSQL database that is being moved.
-pub(super) struct Source {
+pub(super) struct SourceDatabase {
     pub client: Client,
     /// The complete options of the connection, with the password.
     pub connection: ConnectionString,
@@ -128,8 +128,8 @@ pub(super) struct Source {
     pub id: String,
 }
 
-impl Source {
-    pub async fn connect(dsn: &str) -> anyhow::Result<Source> {
+impl SourceDatabase {
+    pub async fn connect(dsn: &str) -> anyhow::Result<SourceDatabase> {
         let mut connection = source_connection(dsn).context("--from")?;
         let client = connection.connect().await.context("connecting to the source")?;
         ensure!(!is_flaredb(&client).await?, "--from names a FlareDB cluster; to copy one, use a backup");
@@ -143,7 +143,7 @@ impl Source {
         let database: String = row.try_get(2)?;
         connection.set("user", row.try_get::<_, String>(1)?);
         connection.set("dbname", database.clone());
-        Ok(Source { client, connection, database, major_version, id: row.try_get(3)? })
+        Ok(SourceDatabase { client, connection, database, major_version, id: row.try_get(3)? })
     }
 
     /// Returns how the cluster's nodes reach the source: by `dsn`, or else as this command does.
@@ -157,20 +157,20 @@ impl Source {
 
     /// Waits for the statements that an earlier run of the migration `name` has left running at the source.
     pub async fn lock(&self, name: &str) -> anyhow::Result<()> {
-        lock(&self.client, name).await
+        take_advisory_lock(&self.client, name).await
     }
 }
 
 /// A connection to one database of the cluster. Its writes fire no ordinary triggers, and check no foreign keys.
-pub(super) struct Target {
+pub(super) struct TargetDatabase {
     pub client: Client,
     pub database: String,
     /// The messages of the notices that nobody has taken yet.
     notices: Arc<Mutex<Vec<String>>>,
 }
 
-impl Target {
-    /// The most notices that are kept between two calls of [`Target::take_notices`].
+impl TargetDatabase {
+    /// The most notices that are kept between two calls of [`TargetDatabase::take_notices`].
     const MAX_NOTICES: usize = 100;
 
     /// Returns the messages of the notices since the last call.
@@ -186,16 +186,16 @@ impl Target {
 
 /// A connection to the cluster's database `postgres`, from which other databases are created. While it lasts, no other
 /// run can migrate into the same database.
-pub(super) struct Cluster {
+pub(super) struct ClusterConnection {
     pub client: Client,
     connection: ConnectionString,
     /// The name of the target database.
     pub database: String,
 }
 
-impl Cluster {
+impl ClusterConnection {
     /// Connects to `HOST:PORT` or to a connection string, whose database defaults to `default_database`.
-    pub async fn connect(dsn: &str, default_database: &str) -> anyhow::Result<Cluster> {
+    pub async fn connect(dsn: &str, default_database: &str) -> anyhow::Result<ClusterConnection> {
         let is_address = !dsn.contains('=') && !dsn.contains("://");
         let dsn = if is_address { format!("postgresql://{dsn}") } else { dsn.to_owned() };
         let mut connection = ConnectionString::parse(&dsn).context("--to")?;
@@ -206,33 +206,33 @@ impl Cluster {
         connection.set("dbname", "postgres");
         let client = connection.connect().await.context("connecting to the cluster")?;
         ensure!(is_flaredb(&client).await?, "--to does not name a FlareDB cluster");
-        let is_superuser = texts(&client, "SELECT current_setting('is_superuser')").await? == ["on"];
+        let is_superuser = query_texts(&client, "SELECT current_setting('is_superuser')").await? == ["on"];
         ensure!(is_superuser, "--to must name a superuser");
         client.batch_execute(SESSION_SETTINGS).await?;
-        lock(&client, &format!("into {database}")).await?;
-        Ok(Cluster { client, connection, database })
+        take_advisory_lock(&client, &format!("into {database}")).await?;
+        Ok(ClusterConnection { client, connection, database })
     }
 
     /// Connects to a database of the cluster.
-    pub async fn open(&self, database: &str) -> anyhow::Result<Target> {
+    pub async fn open(&self, database: &str) -> anyhow::Result<TargetDatabase> {
         let (mut connection, notices) = (self.connection.clone(), Arc::<Mutex<Vec<String>>>::default());
         connection.set("dbname", database);
         let received = Arc::clone(&notices);
         let keep = move |notice: tokio_postgres::error::DbError| {
             let mut received = received.lock();
-            if received.len() < Target::MAX_NOTICES {
+            if received.len() < TargetDatabase::MAX_NOTICES {
                 received.push(notice.message().to_owned());
             }
         };
         let client = connection.connect_with_notices(keep).await.context("connecting to the cluster")?;
         client.batch_execute(SESSION_SETTINGS).await?;
         client.batch_execute("SET session_replication_role = replica").await?;
-        lock(&client, &format!("within {database}")).await?;
-        Ok(Target { client, database: database.to_owned(), notices })
+        take_advisory_lock(&client, &format!("within {database}")).await?;
+        Ok(TargetDatabase { client, database: database.to_owned(), notices })
     }
 
     /// Connects to the target database, if it exists.
-    pub async fn open_existing(&self) -> anyhow::Result<Option<Target>> {
+    pub async fn open_existing(&self) -> anyhow::Result<Option<TargetDatabase>> {
         match Locale::of(&self.client, &self.database).await? {
             Some(_) => self.open(&self.database).await.map(Some),
             None => Ok(None),
@@ -240,7 +240,7 @@ impl Cluster {
     }
 
     /// Connects to the target database. Creates it with the source's locale if it does not exist.
-    pub async fn open_or_create(&self, source: &Source) -> anyhow::Result<Target> {
+    pub async fn open_or_create(&self, source: &SourceDatabase) -> anyhow::Result<TargetDatabase> {
         if let Some(target) = self.open_existing().await? {
             return Ok(target);
         }
@@ -248,7 +248,7 @@ impl Cluster {
     }
 
     /// Creates an empty database, and connects to it.
-    pub async fn create(&self, database: &str, locale: &Locale) -> anyhow::Result<Target> {
+    pub async fn create(&self, database: &str, locale: &Locale) -> anyhow::Result<TargetDatabase> {
         let create = format!("CREATE DATABASE {} TEMPLATE template0 {}", escape_identifier(database), locale.0);
         self.client.batch_execute(&create).await.with_context(|| {
             format!(
@@ -283,7 +283,7 @@ impl Locale {
         })))
     }
 
-    pub async fn of_source(source: &Source) -> anyhow::Result<Locale> {
+    pub async fn of_source(source: &SourceDatabase) -> anyhow::Result<Locale> {
         Locale::of(&source.client, &source.database).await?.context("the source's database was renamed")
     }
 }

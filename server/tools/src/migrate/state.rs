@@ -5,7 +5,7 @@ use anyhow::Context;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use uuid::Uuid;
 
-use super::servers::{Target, digest};
+use super::servers::{TargetDatabase, digest};
 
 /// The name of the setting.
 pub(super) const SETTING: &str = "flaredb_migrate.state";
@@ -71,7 +71,7 @@ impl State {
     }
 
     /// Returns the state of the migration into `target`, or `None` if none has begun.
-    pub async fn read(target: &Target) -> anyhow::Result<Option<State>> {
+    pub async fn read(target: &TargetDatabase) -> anyhow::Result<Option<State>> {
         let query = "SELECT setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase
                      WHERE datname = current_database() AND setrole = 0";
         let Some(row) = target.client.query_opt(query, &[]).await? else { return Ok(None) };
@@ -81,7 +81,7 @@ impl State {
     }
 
     /// Stores the state, in the target's open transaction if there is one.
-    pub async fn write(&self, target: &Target) -> anyhow::Result<()> {
+    pub async fn write(&self, target: &TargetDatabase) -> anyhow::Result<()> {
         let (database, value) = (escape_identifier(&target.database), escape_literal(&self.encode()));
         Ok(target.client.batch_execute(&format!("ALTER DATABASE {database} SET {SETTING} = {value}")).await?)
     }

@@ -11,7 +11,7 @@ use platform::clock::SystemClock;
 use postgres_protocol::escape::escape_literal;
 
 use super::{
-    servers::{POLL_PAUSE, Source, Target, is_transient, texts},
+    servers::{POLL_PAUSE, SourceDatabase, TargetDatabase, is_transient, query_texts},
     state::State,
     tables::{self, RelationName, Table},
 };
@@ -40,8 +40,8 @@ pub(super) struct Status {
 
 /// Creates, watches and removes the objects that carry the changes.
 pub(super) struct Subscription<'a> {
-    source: &'a Source,
-    target: &'a Target,
+    source: &'a SourceDatabase,
+    target: &'a TargetDatabase,
     name: String,
 }
 
@@ -50,7 +50,7 @@ fn table_list<'a>(names: impl Iterator<Item = &'a RelationName>) -> String {
 }
 
 impl<'a> Subscription<'a> {
-    pub fn new(source: &'a Source, target: &'a Target, state: &State) -> Self {
+    pub fn new(source: &'a SourceDatabase, target: &'a TargetDatabase, state: &State) -> Self {
         Subscription { source, target, name: state.name.clone() }
     }
 
@@ -60,7 +60,7 @@ impl<'a> Subscription<'a> {
              WHERE subname = '{}' AND datname = current_database()",
             self.name
         );
-        Ok(!texts(&self.target.client, &query).await?.is_empty())
+        Ok(!query_texts(&self.target.client, &query).await?.is_empty())
     }
 
     async fn alter(&self, action: &str) -> anyhow::Result<()> {
@@ -86,7 +86,7 @@ impl<'a> Subscription<'a> {
 
     /// Takes the tables that have lost their replica identity out of the publication, so that they can be updated.
     pub async fn withdraw_unfit_tables(&self) -> anyhow::Result<()> {
-        let (all, published) = (tables::of_source(self.source).await?, self.published_tables().await?);
+        let (all, published) = (tables::source_tables(self.source).await?, self.published_tables().await?);
         let unfit = all.iter().filter(|table| table.obstacle.is_some() && published.contains(&table.name));
         self.alter_publication("DROP", table_list(unfit.map(|table| &table.name))).await
     }
@@ -95,7 +95,7 @@ impl<'a> Subscription<'a> {
     /// source by `connection`.
     pub async fn start(&self, tables: &[Table], connection: &ConnectionString) -> anyhow::Result<()> {
         let (name, source, exists) = (&self.name, &self.source.client, self.exists().await?);
-        if texts(source, &format!("SELECT '' FROM pg_publication WHERE pubname = '{name}'")).await?.is_empty() {
+        if query_texts(source, &format!("SELECT '' FROM pg_publication WHERE pubname = '{name}'")).await?.is_empty() {
             ensure!(!exists, "the source has lost the publication {name}: start again with --restart");
             // A slot cannot read the WAL from before its publication.
             self.drop_slot().await?;
@@ -164,7 +164,7 @@ impl<'a> Subscription<'a> {
     async fn await_free_slot(&self) -> anyhow::Result<()> {
         let slot = format!("FROM pg_replication_slots WHERE slot_name = '{}' AND active", self.name);
         let (client, start) = (&self.source.client, SystemClock.now());
-        while !texts(client, &format!("SELECT '' {slot}")).await?.is_empty() {
+        while !query_texts(client, &format!("SELECT '' {slot}")).await?.is_empty() {
             let waited = SystemClock.now().since(start);
             ensure!(waited < SLOT_PATIENCE, "the slot {} is still in use", self.name);
             if waited >= RELEASE_PATIENCE {
@@ -222,6 +222,6 @@ impl<'a> Subscription<'a> {
              WHERE chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T') LIMIT 1",
             self.name
         );
-        Ok(!texts(&self.source.client, &query).await?.is_empty())
+        Ok(!query_texts(&self.source.client, &query).await?.is_empty())
     }
 }

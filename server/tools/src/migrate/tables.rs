@@ -6,7 +6,7 @@ use anyhow::ensure;
 use postgres_protocol::escape::escape_identifier;
 use tokio_postgres::{Client, Row};
 
-use super::servers::{Source, Target};
+use super::servers::{SourceDatabase, TargetDatabase};
 
 /// Selects the relations of users. `c` is the row of `pg_class`, and `n` that of its schema.
 pub(super) const IS_USER_RELATION: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb')";
@@ -52,9 +52,9 @@ pub(super) async fn relations(client: &Client, condition: &str) -> anyhow::Resul
 }
 
 /// Returns those of the source's relations that meet `condition`, and that the target has too.
-pub(super) async fn shared_relations(
-    source: &Source,
-    target: &Target,
+pub(super) async fn common_relations(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
     condition: &str,
 ) -> anyhow::Result<Vec<RelationName>> {
     let present = relations(&target.client, "true").await?;
@@ -87,7 +87,7 @@ fn column_list(row: &Row, at: usize) -> Result<String, tokio_postgres::Error> {
 }
 
 /// Returns the source's tables, ordered by name.
-pub(super) async fn of_source(source: &Source) -> anyhow::Result<Vec<Table>> {
+pub(super) async fn source_tables(source: &SourceDatabase) -> anyhow::Result<Vec<Table>> {
     let columns = "SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped";
     // Before version 18, the identity FULL leaves generated columns out. From 18 on, it must publish them.
     let is_generated_in_full = source.major_version >= 18;
@@ -124,10 +124,14 @@ pub(super) async fn of_source(source: &Source) -> anyhow::Result<Vec<Table>> {
 }
 
 /// Returns the source's tables that the target has too. Fails if it lacks one, unless `may_skip` is set.
-pub(super) async fn to_move(source: &Source, target: &Target, may_skip: bool) -> anyhow::Result<Vec<Table>> {
+pub(super) async fn tables_to_migrate(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+    may_skip: bool,
+) -> anyhow::Result<Vec<Table>> {
     let present = relations(&target.client, "c.relkind IN ('r', 'p')").await?;
     let (tables, missing): (Vec<_>, Vec<_>) =
-        of_source(source).await?.into_iter().partition(|table| present.contains(&table.name));
+        source_tables(source).await?.into_iter().partition(|table| present.contains(&table.name));
     for table in missing {
         ensure!(may_skip, "the cluster lacks the table {}: create it, or leave it out with --skip-refused", table.name);
         println!("The table {} is left out, because the cluster lacks it.", table.name);
@@ -137,7 +141,11 @@ pub(super) async fn to_move(source: &Source, target: &Target, may_skip: bool) ->
 
 /// Fails if the target lacks a sequence of the source, unless `may_skip` is set. If it has that sequence under another
 /// name, it would repeat values after the cut-over.
-pub(super) async fn check_sequences(source: &Source, target: &Target, may_skip: bool) -> anyhow::Result<()> {
+pub(super) async fn check_sequences(
+    source: &SourceDatabase,
+    target: &TargetDatabase,
+    may_skip: bool,
+) -> anyhow::Result<()> {
     let present = relations(&target.client, "c.relkind = 'S'").await?;
     for name in relations(&source.client, "c.relkind = 'S'").await?.difference(&present) {
         ensure!(may_skip, "the cluster lacks the sequence {name}: create it, or leave it out with --skip-refused");

@@ -70,7 +70,7 @@ impl fmt::Debug for ConnectionString {
     }
 }
 
-fn pair(keyword: &str, value: &str) -> String {
+fn format_pair(keyword: &str, value: &str) -> String {
     format!("{keyword}='{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
@@ -191,7 +191,7 @@ impl ConnectionString {
 
     /// Returns the options as `keyword='value'` pairs, including the password.
     pub fn to_keywords(&self) -> String {
-        Vec::from_iter(self.0.iter().map(|(keyword, value)| pair(keyword, value))).join(" ")
+        Vec::from_iter(self.0.iter().map(|(keyword, value)| format_pair(keyword, value))).join(" ")
     }
 
     /// Returns the options as `tokio-postgres` takes them. The host defaults to `localhost`. Its `sslmode` says only
@@ -201,10 +201,10 @@ impl ConnectionString {
             bail!("the connection option \"{keyword}\" is not supported");
         }
         ensure!(self.get("gssencmode") != Some("require"), "GSSAPI encryption is not supported");
-        let mut pairs = vec![pair("sslmode", self.ssl_mode()?.negotiation())];
-        pairs.extend(self.get("keepalives_count").map(|count| pair("keepalives_retries", count)));
-        pairs.extend(self.get("fallback_application_name").map(|name| pair("application_name", name)));
-        pairs.extend(DRIVER_KEYWORDS.iter().filter_map(|keyword| Some(pair(keyword, self.get(keyword)?))));
+        let mut pairs = vec![format_pair("sslmode", self.ssl_mode()?.negotiation())];
+        pairs.extend(self.get("keepalives_count").map(|count| format_pair("keepalives_retries", count)));
+        pairs.extend(self.get("fallback_application_name").map(|name| format_pair("application_name", name)));
+        pairs.extend(DRIVER_KEYWORDS.iter().filter_map(|keyword| Some(format_pair(keyword, self.get(keyword)?))));
         let invalid = |error: tokio_postgres::Error| match std::error::Error::source(&error) {
             Some(cause) => anyhow!("{cause}"),
             None => anyhow!(error),

@@ -24,7 +24,7 @@ pub async fn connect(conninfo: &str) -> anyhow::Result<Client> {
 }
 
 /// Returns whether a connection without TLS may succeed after this failure of one with TLS.
-fn is_refusal_of_tls(error: &tokio_postgres::Error) -> bool {
+fn can_retry_without_tls(error: &tokio_postgres::Error) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::InvalidData)
         || error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
@@ -44,7 +44,7 @@ impl ConnectionString {
     ) -> anyhow::Result<Client> {
         let (mut config, tls) = (self.config()?, MakeRustlsConnect::new((*self.tls()?).clone()));
         let (client, mut connection) = match config.connect(tls.clone()).await {
-            Err(error) if config.get_ssl_mode() == SslMode::Prefer && is_refusal_of_tls(&error) => {
+            Err(error) if config.get_ssl_mode() == SslMode::Prefer && can_retry_without_tls(&error) => {
                 config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)?
             }
             outcome => outcome?,

@@ -115,18 +115,18 @@ impl ConnectionString {
     }
 
     /// Returns the file that an option names, or else libpq's default file in `~/.postgresql` if that exists.
-    fn file(&self, keyword: &str, default: &str) -> Option<PathBuf> {
+    fn file_option(&self, keyword: &str, default: &str) -> Option<PathBuf> {
         let at_home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".postgresql").join(default));
         self.get(keyword).map(PathBuf::from).or_else(|| at_home().filter(|path| path.exists()))
     }
 
     /// Returns the certificates that the server's must be signed by. As in libpq, `require` verifies if there are any.
-    fn roots(&self, mode: SslMode) -> anyhow::Result<Option<Vec<CertificateDer<'static>>>> {
+    fn root_certificates(&self, mode: SslMode) -> anyhow::Result<Option<Vec<CertificateDer<'static>>>> {
         if self.get("sslrootcert") == Some(SYSTEM_ROOTS) {
             ensure!(mode == SslMode::VerifyFull, "sslrootcert=system needs sslmode=verify-full");
             return Ok(Some(rustls_native_certs::load_native_certs().certs));
         }
-        let file = self.file("sslrootcert", "root.crt").filter(|_| mode >= SslMode::Require);
+        let file = self.file_option("sslrootcert", "root.crt").filter(|_| mode >= SslMode::Require);
         ensure!(file.is_some() || mode < SslMode::VerifyCa, "sslmode=verify-ca and verify-full need sslrootcert");
         file.map(certificates).transpose()
     }
@@ -134,7 +134,7 @@ impl ConnectionString {
     /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcert` and `sslkey`.
     pub fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let (mode, provider) = (self.ssl_mode()?, Arc::new(ring::default_provider()));
-        let roots = self.roots(mode)?.map(|roots| {
+        let roots = self.root_certificates(mode)?.map(|roots| {
             let mut store = RootCertStore::empty();
             store.add_parsable_certificates(roots.iter().cloned());
             (roots, store)
@@ -147,10 +147,10 @@ impl ConnectionString {
             _ => builder.with_safe_default_protocol_versions()?,
         };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match self.file("sslcert", "postgresql.crt").filter(|_| mode != SslMode::Disable) {
+        let mut config = match self.file_option("sslcert", "postgresql.crt").filter(|_| mode != SslMode::Disable) {
             None => builder.with_no_client_auth(),
             Some(certificate) => {
-                let path = self.file("sslkey", "postgresql.key").context("sslcert needs sslkey")?;
+                let path = self.file_option("sslkey", "postgresql.key").context("sslcert needs sslkey")?;
                 let key = PrivateKeyDer::from_pem_file(&path).ok();
                 let key = key.with_context(|| format!("could not read a private key from {}", path.display()))?;
                 builder.with_client_auth_cert(certificates(certificate)?, key)?

@@ -15,7 +15,7 @@ use tokio_postgres::{Config, Error, Row};
 use super::{
     loads::Load,
     recorder::HistoryRecorder,
-    session::{Attempt, Session, parse_dsn},
+    session::{Session, TransactionAttempt, parse_dsn},
 };
 
 /// The delay between connection attempts when no server answers.
@@ -37,12 +37,12 @@ pub(super) struct Driver {
     servers: Vec<Config>,
     /// The timeout of one transaction.
     pub(super) timeout: Duration,
-    started: Instant,
+    started_at: Instant,
     tasks: Tasks,
 }
 
 /// The outcome of one transaction, and the state of its connection afterwards.
-enum StepOutcome {
+enum TransactionOutcome {
     /// The transaction ended with this outcome, and the connection can be used again.
     Answered(Outcome),
     /// The transaction ended with this outcome, and left the connection unusable.
@@ -52,7 +52,7 @@ enum StepOutcome {
 impl Driver {
     pub(super) fn new(dsns: &[String], timeout: Duration) -> anyhow::Result<Driver> {
         let servers = dsns.iter().map(|dsn| parse_dsn(dsn)).collect::<anyhow::Result<_>>()?;
-        Ok(Driver { servers, timeout, started: SystemClock.now(), tasks: Tasks::default() })
+        Ok(Driver { servers, timeout, started_at: SystemClock.now(), tasks: Tasks::default() })
     }
 
     /// Returns server `number`, modulo the number of servers.
@@ -61,42 +61,42 @@ impl Driver {
     }
 
     /// Returns the time since this `Driver` was created.
-    pub(super) fn now(&self) -> Duration {
-        SystemClock.now().since(self.started)
+    pub(super) fn elapsed(&self) -> Duration {
+        SystemClock.now().since(self.started_at)
     }
 
-    fn now_ns(&self) -> u64 {
+    fn elapsed_ns(&self) -> u64 {
         // The cast cannot overflow, because 2^64 nanoseconds are 584 years.
-        self.now().as_nanos() as u64
+        self.elapsed().as_nanos() as u64
     }
 
     /// Drops and recreates the workload's tables, and on FlareDB splits them into regions.
     pub(super) async fn init(&self, load: &dyn Load) -> anyhow::Result<()> {
-        let session = self.connected().await?;
+        let session = self.connect_any().await?;
         for statement in load.tables() {
-            session.batch(&statement).await.with_context(|| statement.clone())?;
+            session.batch_execute(&statement).await.with_context(|| statement.clone())?;
         }
         if session.is_flaredb().await? {
             for statement in load.borders() {
-                session.batch(&statement).await.with_context(|| statement.clone())?;
+                session.batch_execute(&statement).await.with_context(|| statement.clone())?;
             }
         }
         Ok(())
     }
 
     /// Connects to the first server that answers, retrying for up to `PATIENCE`.
-    pub(super) async fn connected(&self) -> anyhow::Result<Session> {
-        let since = self.now();
+    pub(super) async fn connect_any(&self) -> anyhow::Result<Session> {
+        let since = self.elapsed();
         loop {
             let mut last = None;
             for server in &self.servers {
-                match self.open(server).await {
+                match self.connect(server).await {
                     Ok(session) => return Ok(session),
                     Err(error) => last = Some(error),
                 }
             }
             let Some(last) = last else { bail!("no --dsn was given") };
-            if self.now() - since > PATIENCE {
+            if self.elapsed() - since > PATIENCE {
                 bail!("no server of --dsn takes connections: {last}");
             }
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
@@ -104,16 +104,16 @@ impl Driver {
     }
 
     /// Runs a single-row query on any server, retrying for up to `PATIENCE`.
-    pub(super) async fn ask_any(&self, sql: &str) -> anyhow::Result<Row> {
-        let since = self.now();
+    pub(super) async fn query_any_server(&self, sql: &str) -> anyhow::Result<Row> {
+        let since = self.elapsed();
         loop {
-            let session = self.connected().await?;
-            let error = match tokio::time::timeout(self.timeout, session.ask_once(sql)).await {
+            let session = self.connect_any().await?;
+            let error = match tokio::time::timeout(self.timeout, session.query_uncached(sql)).await {
                 Ok(Ok(row)) => return Ok(row),
                 Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
-            if self.now() - since > PATIENCE {
+            if self.elapsed() - since > PATIENCE {
                 bail!("no server answers {sql}: {error}");
             }
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
@@ -121,14 +121,14 @@ impl Driver {
     }
 
     /// Connects to one server, with a timeout because a paused server accepts TCP connections but never answers.
-    async fn open(&self, server: &Config) -> Result<Session, String> {
+    async fn connect(&self, server: &Config) -> Result<Session, String> {
         let opened = tokio::time::timeout(self.timeout, Session::connect(server, &self.tasks)).await;
         opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))
     }
 
-    pub(super) async fn open_at(&self, server: &Config, level: Level) -> Result<Session, String> {
-        let session = self.open(server).await?;
-        let set = tokio::time::timeout(self.timeout, session.usual_level(level)).await;
+    pub(super) async fn connect_at_level(&self, server: &Config, level: Level) -> Result<Session, String> {
+        let session = self.connect(server).await?;
+        let set = tokio::time::timeout(self.timeout, session.set_default_isolation(level)).await;
         set.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error_summary(&error))?;
         Ok(session)
     }
@@ -141,11 +141,11 @@ impl Driver {
         pace: &LoadOptions,
         notes: &HistoryRecorder,
     ) -> anyhow::Result<()> {
-        let until = self.now() + Duration::from_secs(pace.seconds);
+        let until = self.elapsed() + Duration::from_secs(pace.seconds);
         let sessions =
-            (0..pace.sessions).map(|session_number| self.session(load, level, pace, session_number, until, notes));
+            (0..pace.sessions).map(|session_number| self.run_session(load, level, pace, session_number, until, notes));
         let numbers = join_all(sessions).await;
-        if notes.tally().committed == 0 {
+        if notes.counts().committed == 0 {
             bail!("no transaction was committed: there is nothing to check");
         }
         let number = numbers.into_iter().max().unwrap_or(0) + 1;
@@ -155,7 +155,7 @@ impl Driver {
     /// Runs the transactions of one client (number `session_number`) until the time `until`. After a broken connection
     /// or an unknown outcome, the client reconnects, and the history records it under a new session number. Returns the
     /// last such number.
-    async fn session(
+    async fn run_session(
         &self,
         load: &dyn Load,
         level: Level,
@@ -168,65 +168,65 @@ impl Driver {
         let mut number = session_number;
         let mut server = session_number as usize % self.servers.len();
         let mut session: Option<Session> = None;
-        while self.now() < until {
+        while self.elapsed() < until {
             let Some(open) = &session else {
-                match self.open_at(&self.servers[server], level).await {
+                match self.connect_at_level(&self.servers[server], level).await {
                     Ok(open) => session = Some(open),
                     Err(error) => {
-                        notes.error(&format!("connecting: {error}"));
+                        notes.count_error(&format!("connecting: {error}"));
                         server = (server + 1) % self.servers.len();
                         SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
                     }
                 }
                 continue;
             };
-            let mut attempt = Attempt::new(open);
-            let invoked_ns = self.now_ns();
+            let mut attempt = TransactionAttempt::new(open);
+            let invoked_ns = self.elapsed_ns();
             let end = {
                 let step = load.step(&mut attempt, &mut chance);
                 tokio::time::timeout(self.timeout, step).await
             };
-            let end = self.end(open, &attempt, end, notes).await;
-            let (StepOutcome::Answered(outcome) | StepOutcome::Broken(outcome)) = end;
+            let end = self.classify_outcome(open, &attempt, end, notes).await;
+            let (TransactionOutcome::Answered(outcome) | TransactionOutcome::Broken(outcome)) = end;
             let operations = attempt.operations;
-            let returned_ns = self.now_ns();
+            let returned_ns = self.elapsed_ns();
             notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
-            if matches!(end, StepOutcome::Broken(_)) || outcome == Outcome::Unknown {
+            if matches!(end, TransactionOutcome::Broken(_)) || outcome == Outcome::Unknown {
                 session = None;
                 number += pace.sessions;
                 server = (server + 1) % self.servers.len();
             }
-            self.rest(pace, &mut chance).await;
+            self.pause_for_rate(pace, &mut chance).await;
         }
         number
     }
 
-    async fn end(
+    async fn classify_outcome(
         &self,
         session: &Session,
-        attempt: &Attempt<'_>,
+        attempt: &TransactionAttempt<'_>,
         end: Result<Result<(), Error>, tokio::time::error::Elapsed>,
         notes: &HistoryRecorder,
-    ) -> StepOutcome {
+    ) -> TransactionOutcome {
         let error = match end {
-            Ok(Ok(())) => return StepOutcome::Answered(attempt.outcome(None)),
+            Ok(Ok(())) => return TransactionOutcome::Answered(attempt.outcome(None)),
             Err(_) => {
-                notes.error("no answer in time");
-                return StepOutcome::Broken(attempt.outcome(None));
+                notes.count_error("no answer in time");
+                return TransactionOutcome::Broken(attempt.outcome(None));
             }
             Ok(Err(error)) => error,
         };
-        notes.error(&error_summary(&error));
+        notes.count_error(&error_summary(&error));
         let outcome = attempt.outcome(Some(&error));
         // A failed transaction stays open until it is rolled back.
-        let cleared = tokio::time::timeout(self.timeout, session.batch("ROLLBACK")).await;
+        let cleared = tokio::time::timeout(self.timeout, session.batch_execute("ROLLBACK")).await;
         match cleared {
-            Ok(Ok(())) if !session.is_closed() => StepOutcome::Answered(outcome),
-            _ => StepOutcome::Broken(outcome),
+            Ok(Ok(())) if !session.is_closed() => TransactionOutcome::Answered(outcome),
+            _ => TransactionOutcome::Broken(outcome),
         }
     }
 
-    pub(super) async fn rest(&self, pace: &LoadOptions, chance: &mut ChaCha8Rng) {
+    pub(super) async fn pause_for_rate(&self, pace: &LoadOptions, chance: &mut ChaCha8Rng) {
         if pace.rate > 0 {
             let mean = Duration::from_secs(pace.sessions) / pace.rate.try_into().unwrap_or(u32::MAX);
             SystemClock.sleep(mean.mul_f64(chance.random_range(0.5..1.5))).await;
@@ -235,24 +235,24 @@ impl Driver {
 
     /// Reads the final state of the tables and records it as a transaction, retrying for up to `PATIENCE`.
     async fn read_final_state(&self, load: &dyn Load, number: u64, notes: &HistoryRecorder) -> anyhow::Result<()> {
-        let since = self.now();
+        let since = self.elapsed();
         loop {
-            let session = self.connected().await?;
-            let mut attempt = Attempt::new(&session);
-            let invoked_ns = self.now_ns();
+            let session = self.connect_any().await?;
+            let mut attempt = TransactionAttempt::new(&session);
+            let invoked_ns = self.elapsed_ns();
             let looked = tokio::time::timeout(PATIENCE, load.look(&mut attempt)).await;
             let error = match looked {
                 Ok(Ok(())) => {
                     let (outcome, operations) = (attempt.outcome(None), attempt.operations);
-                    let returned_ns = self.now_ns();
+                    let returned_ns = self.elapsed_ns();
                     notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
                     return Ok(());
                 }
                 Ok(Err(error)) => error_summary(&error),
                 Err(_) => "no answer in time".to_owned(),
             };
-            notes.error(&error);
-            if self.now() - since > PATIENCE {
+            notes.count_error(&error);
+            if self.elapsed() - since > PATIENCE {
                 bail!("nobody tells what is there in the end: {error}");
             }
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;

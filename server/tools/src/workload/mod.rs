@@ -75,7 +75,7 @@ impl WorkloadName {
         }
     }
 
-    fn usual_isolation(self) -> Isolation {
+    fn default_isolation(self) -> Isolation {
         match self {
             WorkloadName::Append | WorkloadName::Glance | WorkloadName::WriteSkew => Isolation::Serializable,
             _ => Isolation::ReadCommitted,
@@ -107,7 +107,7 @@ const SECONDS_MAX: u64 = 7 * 24 * 3_600;
 
 /// The connection flags of a workload.
 #[derive(Args, Debug)]
-struct Servers {
+struct ConnectionOptions {
     /// A server of the database, as HOST:PORT or a libpq connection string (no TLS). For several, repeat the flag or
     /// separate them with commas.
     #[arg(long = "dsn", value_name = "DSN", value_delimiter = ',', default_value = "127.0.0.1:5433")]
@@ -122,7 +122,7 @@ struct InitOptions {
     /// The workload whose tables to create.
     name: WorkloadName,
     #[command(flatten)]
-    servers: Servers,
+    servers: ConnectionOptions,
 }
 
 #[derive(Args, Debug)]
@@ -130,7 +130,7 @@ struct RunOptions {
     /// The workload to run.
     name: WorkloadName,
     #[command(flatten)]
-    servers: Servers,
+    servers: ConnectionOptions,
     /// The number of concurrent sessions.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
@@ -174,10 +174,10 @@ pub fn run(options: WorkloadOptions) -> anyhow::Result<()> {
     match options.verb {
         WorkloadCommand::Check(options) => check_file(&options),
         WorkloadCommand::Init(options) => runtime()?.block_on(async {
-            let load = loads::load(options.name);
+            let load = loads::create_workload(options.name);
             Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?.init(load.as_ref()).await
         }),
-        WorkloadCommand::Run(options) => runtime()?.block_on(run_load(&options)),
+        WorkloadCommand::Run(options) => runtime()?.block_on(run_workload(&options)),
         WorkloadCommand::Tpcc(verb) => runtime()?.block_on(tpcc::run(verb)),
     }
 }
@@ -186,9 +186,9 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
-    let load = loads::load(options.name);
-    let level = options.isolation.unwrap_or_else(|| options.name.usual_isolation()).level();
+async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
+    let load = loads::create_workload(options.name);
+    let level = options.isolation.unwrap_or_else(|| options.name.default_isolation()).level();
     let drive = Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?;
     let header = history::Header {
         format: history::FORMAT,
@@ -207,18 +207,18 @@ async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
         seed: options.seed,
     };
     let ended = drive.run(load.as_ref(), level, &pace, &notes).await;
-    let tally = notes.tally();
+    let tally = notes.counts();
     println!("{tally}");
     let recorded = notes.finish()?;
     ended?;
     match recorded {
-        Some(history) => report_verdict(&history::check(&history, usual_promise(level))?),
+        Some(history) => report_verdict(&history::check(&history, default_guarantee(level))?),
         None => Ok(()),
     }
 }
 
 /// Returns the default guarantee to check: `level` plus real-time order, which PostgreSQL and FlareDB both provide.
-fn usual_promise(level: Level) -> Guarantee {
+fn default_guarantee(level: Level) -> Guarantee {
     Guarantee::in_real_time(if level == Level::Serializable { Level::Strict } else { level })
 }
 
@@ -232,7 +232,7 @@ fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
         let is = history.header.workload;
         ensure!(workload_name.workload() == is, "{} is a history of {is:?}", file.display());
     }
-    let promise = options.level.map_or_else(|| usual_promise(history.header.level), Guarantee::plain);
+    let promise = options.level.map_or_else(|| default_guarantee(history.header.level), Guarantee::plain);
     report_verdict(&history::check(&history, promise)?)
 }
 

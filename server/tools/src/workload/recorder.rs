@@ -61,15 +61,15 @@ impl fmt::Display for OutcomeCounts {
 
 struct RecorderState {
     file: Option<LineWriter<File>>,
-    failed: Option<std::io::Error>,
+    write_error: Option<std::io::Error>,
     transactions: Option<Vec<Transaction>>,
-    tally: OutcomeCounts,
+    counts: OutcomeCounts,
 }
 
 /// The history of a run while it is being recorded.
 pub(super) struct HistoryRecorder {
     header: Header,
-    open: Mutex<RecorderState>,
+    state: Mutex<RecorderState>,
 }
 
 impl HistoryRecorder {
@@ -81,26 +81,30 @@ impl HistoryRecorder {
             Ok(file)
         };
         let file = path.map(|p| create(p).with_context(|| format!("writing {}", p.display()))).transpose()?;
-        let open =
-            RecorderState { file, failed: None, transactions: keep.then(Vec::new), tally: OutcomeCounts::default() };
-        Ok(HistoryRecorder { header, open: Mutex::new(open) })
+        let open = RecorderState {
+            file,
+            write_error: None,
+            transactions: keep.then(Vec::new),
+            counts: OutcomeCounts::default(),
+        };
+        Ok(HistoryRecorder { header, state: Mutex::new(open) })
     }
 
     /// Records a finished transaction.
     pub(super) fn add(&self, transaction: Transaction) {
-        let open = &mut *self.open.lock();
-        open.tally.add(&transaction);
+        let open = &mut *self.state.lock();
+        open.counts.add(&transaction);
         if let Some(file) = &mut open.file
             && let Err(error) = writeln!(file, "{}", transaction.line())
         {
-            open.failed.get_or_insert(error);
+            open.write_error.get_or_insert(error);
         }
         open.transactions.iter_mut().for_each(|transactions| transactions.push(transaction.clone()));
     }
 
     /// Counts one occurrence of the error with the description `description`.
-    pub(super) fn error(&self, description: &str) {
-        let errors = &mut self.open.lock().tally.errors;
+    pub(super) fn count_error(&self, description: &str) {
+        let errors = &mut self.state.lock().counts.errors;
         match errors.get_mut(description) {
             Some(count) => *count += 1,
             None => drop(errors.insert(description.to_owned(), 1)),
@@ -108,17 +112,17 @@ impl HistoryRecorder {
     }
 
     /// Returns the counts so far.
-    pub(super) fn tally(&self) -> OutcomeCounts {
-        self.open.lock().tally.clone()
+    pub(super) fn counts(&self) -> OutcomeCounts {
+        self.state.lock().counts.clone()
     }
 
     /// Flushes the file, and returns the history if it was kept in memory.
     pub(super) fn finish(self) -> anyhow::Result<Option<History>> {
-        let open = self.open.into_inner();
+        let open = self.state.into_inner();
         if let Some(mut file) = open.file {
             file.flush().context("writing the history")?;
         }
-        if let Some(error) = open.failed {
+        if let Some(error) = open.write_error {
             return Err(error).context("writing the history");
         }
         Ok(open.transactions.map(|transactions| History { header: self.header, transactions }))

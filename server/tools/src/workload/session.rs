@@ -59,20 +59,20 @@ impl Session {
     }
 
     /// Sets the session's default isolation level, which also applies to autocommit statements.
-    pub(super) async fn usual_level(&self, level: Level) -> Result<(), Error> {
+    pub(super) async fn set_default_isolation(&self, level: Level) -> Result<(), Error> {
         let name = match level {
             Level::ReadCommitted => "READ COMMITTED",
             Level::RepeatableRead => "REPEATABLE READ",
             Level::Serializable | Level::Strict => "SERIALIZABLE",
         };
-        self.batch(&format!("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {name}")).await
+        self.batch_execute(&format!("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {name}")).await
     }
 
-    pub(super) async fn batch(&self, sql: &str) -> Result<(), Error> {
+    pub(super) async fn batch_execute(&self, sql: &str) -> Result<(), Error> {
         self.client.batch_execute(sql).await
     }
 
-    pub(super) async fn ask(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub(super) async fn query(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         let cached = self.statements.lock().get(sql).cloned();
         let statement = match cached {
             Some(statement) => statement,
@@ -86,17 +86,17 @@ impl Session {
     }
 
     /// Runs a single-row query without caching its prepared statement.
-    pub(super) async fn ask_once(&self, sql: &str) -> Result<Row, Error> {
+    pub(super) async fn query_uncached(&self, sql: &str) -> Result<Row, Error> {
         self.client.query_one(sql, &[]).await
     }
 
     /// Returns whether the server is FlareDB, and so accepts FlareDB-specific statements.
     pub(super) async fn is_flaredb(&self) -> Result<bool, Error> {
-        Ok(self.ask_once("SELECT version()").await?.try_get::<_, &str>(0)?.contains("FlareDB"))
+        Ok(self.query_uncached("SELECT version()").await?.try_get::<_, &str>(0)?.contains("FlareDB"))
     }
 
     /// Loads lines in COPY text format (without newlines) in one statement. Returns the number of rows copied.
-    pub(super) async fn copy(&self, table: &str, lines: impl Iterator<Item = String>) -> Result<u64, Error> {
+    pub(super) async fn copy_in(&self, table: &str, lines: impl Iterator<Item = String>) -> Result<u64, Error> {
         let mut sink = pin!(self.client.copy_in(&format!("COPY {table} FROM STDIN")).await?);
         for line in lines {
             sink.feed(Bytes::from(line + "\n")).await?;
@@ -111,7 +111,7 @@ impl Session {
 
 /// The progress of a transaction, which determines its outcome after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum TransactionPhase {
     /// Neither COMMIT nor an autocommit statement has been sent yet, so the transaction cannot have committed.
     Open,
     /// A COMMIT or an autocommit statement was sent, and has not succeeded yet.
@@ -123,31 +123,31 @@ enum Phase {
 }
 
 /// One transaction in progress, with the writes and reads that it has recorded for the history so far.
-pub(super) struct Attempt<'a> {
+pub(super) struct TransactionAttempt<'a> {
     session: &'a Session,
-    phase: Phase,
+    phase: TransactionPhase,
     pub(super) operations: Vec<Operation>,
 }
 
-impl<'a> Attempt<'a> {
-    pub(super) fn new(session: &'a Session) -> Attempt<'a> {
-        Attempt { session, phase: Phase::Open, operations: Vec::new() }
+impl<'a> TransactionAttempt<'a> {
+    pub(super) fn new(session: &'a Session) -> TransactionAttempt<'a> {
+        TransactionAttempt { session, phase: TransactionPhase::Open, operations: Vec::new() }
     }
 
     /// Begins a transaction block at the session's isolation level.
     pub(super) async fn begin(&mut self, read_only: bool) -> Result<(), Error> {
         let sql = if read_only { "BEGIN READ ONLY" } else { "BEGIN" };
-        self.session.batch(sql).await
+        self.session.batch_execute(sql).await
     }
 
     /// Begins a read-only transaction block that reads from a single snapshot.
     pub(super) async fn begin_snapshot(&mut self) -> Result<(), Error> {
-        self.session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await
+        self.session.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await
     }
 
     /// Runs a statement inside the open transaction block.
-    pub(super) async fn ask(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
-        self.session.ask(sql, values).await
+    pub(super) async fn query(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+        self.session.query(sql, values).await
     }
 
     /// Runs a statement in autocommit mode, as the whole transaction.
@@ -156,22 +156,22 @@ impl<'a> Attempt<'a> {
         sql: &'static str,
         values: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, Error> {
-        self.phase = Phase::Deciding;
-        let rows = self.session.ask(sql, values).await?;
-        self.phase = Phase::Committed;
+        self.phase = TransactionPhase::Deciding;
+        let rows = self.session.query(sql, values).await?;
+        self.phase = TransactionPhase::Committed;
         Ok(rows)
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
-        self.phase = Phase::Deciding;
-        self.session.batch("COMMIT").await?;
-        self.phase = Phase::Committed;
+        self.phase = TransactionPhase::Deciding;
+        self.session.batch_execute("COMMIT").await?;
+        self.phase = TransactionPhase::Committed;
         Ok(())
     }
 
-    pub(super) async fn give_up(&mut self) -> Result<(), Error> {
-        self.phase = Phase::GivenUp;
-        self.session.batch("ROLLBACK").await
+    pub(super) async fn rollback(&mut self) -> Result<(), Error> {
+        self.phase = TransactionPhase::GivenUp;
+        self.session.batch_execute("ROLLBACK").await
     }
 
     /// Returns the transaction's outcome, given the error that ended it. `error` is `None` after success or a timeout.
@@ -181,10 +181,10 @@ impl<'a> Attempt<'a> {
             CERTAIN.iter().any(|beginning| code.starts_with(beginning))
         };
         match self.phase {
-            Phase::Committed => Outcome::Ok,
-            Phase::Open | Phase::GivenUp => Outcome::Fail,
-            Phase::Deciding if certain() => Outcome::Fail,
-            Phase::Deciding => Outcome::Unknown,
+            TransactionPhase::Committed => Outcome::Ok,
+            TransactionPhase::Open | TransactionPhase::GivenUp => Outcome::Fail,
+            TransactionPhase::Deciding if certain() => Outcome::Fail,
+            TransactionPhase::Deciding => Outcome::Unknown,
         }
     }
 }

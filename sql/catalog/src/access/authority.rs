@@ -36,7 +36,13 @@ impl CatalogSnapshot {
 
     /// Returns true if column-level grants give `role` the `lacking` privileges on every column that the statement
     /// uses.
-    fn has_columns(&self, role: u32, relation: &Securable, used: &RelationUse<'_>, lacking: Privileges) -> bool {
+    fn has_column_privileges(
+        &self,
+        role: u32,
+        relation: &Securable,
+        used: &RelationUse<'_>,
+        lacking: Privileges,
+    ) -> bool {
         if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
             return false;
         }
@@ -100,7 +106,7 @@ impl Authority for CatalogSnapshot {
         };
         match used.required & !self.held(role, &relation).privileges {
             0 => Ok(()),
-            lacking if self.has_columns(role, &relation, used, lacking) => Ok(()),
+            lacking if self.has_column_privileges(role, &relation, used, lacking) => Ok(()),
             _ => Err(outside(relation.refusal())),
         }
     }

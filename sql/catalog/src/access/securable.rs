@@ -160,7 +160,7 @@ impl Securable {
         Some(Securable::new(class, oids::view(object.id), schema, &object.name))
     }
 
-    fn system_relation(relation: &pg::relations::SystemRelation) -> Self {
+    fn from_system_relation(relation: &pg::relations::SystemRelation) -> Self {
         let class = if relation.is_view { Class::View } else { Class::Table };
         Securable::new(class, relation.oid, Some(relation.schema), relation.name)
     }
@@ -259,7 +259,7 @@ impl CatalogSnapshot {
         language
             .or_else(|| oids::namespace_name(oid).map(|name| Securable::new(Class::Schema, oid, None, name)))
             .or_else(|| {
-                pg::relations::all().iter().find(|relation| relation.oid == oid).map(Securable::system_relation)
+                pg::relations::all().iter().find(|relation| relation.oid == oid).map(Securable::from_system_relation)
             })
             .or_else(|| pg::securables::builtin_function(oid).map(|(name, _)| builtin(Class::Function, name)))
             .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
@@ -277,7 +277,7 @@ impl CatalogSnapshot {
     /// user lacks USAGE on its schema.
     pub fn securable_relation(&self, (schema, name): &TableName) -> SqlResult<Securable> {
         let inside = |schema: &str| {
-            let system = pg::relations::named(schema, name).map(Securable::system_relation);
+            let system = pg::relations::named(schema, name).map(Securable::from_system_relation);
             system
                 .or_else(|| self.resolve(Some(schema), name).ok().map(|table| Securable::table(table)))
                 .or_else(|| {

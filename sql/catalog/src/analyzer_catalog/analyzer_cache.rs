@@ -73,7 +73,7 @@ static KEPT: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_KEPT)));
 static WIDE: Cache = LazyLock::new(|| Mutex::new(AgingCache::new(MAX_WIDE)));
 
 /// Returns the cached analyser catalog that was built from `sources`. On a miss, calls `make` and caches the result.
-pub(crate) fn of(
+pub(crate) fn get_or_build(
     sources: CacheKey,
     make: impl FnOnce() -> SqlResult<AnalyzerCatalog>,
 ) -> SqlResult<Arc<CachedAnalyzerCatalog>> {

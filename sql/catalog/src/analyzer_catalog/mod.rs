@@ -56,49 +56,51 @@ pub const TEXT_SEARCH: [ObjectKind; 2] = [ObjectKind::TextSearchConfiguration, O
 struct RequestedObjects<'a> {
     snapshot: &'a CatalogSnapshot,
     /// The catalog whose relations a `regclass` value can name. Usually it is `snapshot`.
-    described: &'a CatalogSnapshot,
+    regclass_catalog: &'a CatalogSnapshot,
     tables: BTreeMap<u32, &'a Table>,
     /// The ids of the tables that the statement references directly. The SQL analyser needs their full definitions. For
     /// their partitions and children, it needs only the columns.
-    named: BTreeSet<u32>,
+    direct_tables: BTreeSet<u32>,
     objects: BTreeMap<u32, &'a Object>,
     sequences: BTreeSet<u32>,
     /// The (schema, name) pairs in the statement that may refer to a system table which the SQL analyser (crate `pg`)
     /// does not already know.
-    system: BTreeSet<(&'static str, String)>,
+    system_table_names: BTreeSet<(&'static str, String)>,
     /// The queue of SQL texts that have yet to be scanned for the names of catalog objects.
-    texts: Vec<String>,
+    pending_texts: Vec<String>,
     /// Whether the statement may modify rows. If so, the triggers and rules of its tables are needed too.
-    writes: bool,
+    may_write: bool,
     /// Whether the statement may refer to any relation without naming it, for example through `regclass`.
     may_use_any_relation: bool,
     /// Whether the statement may look up any collation through `regcollation`.
     names_collations: bool,
     /// Whether the SQL analyser also needs the tables' CHECK constraints and indexes that call functions. True for DDL.
-    constraints: bool,
+    needs_constraints: bool,
     /// Whether the statement will be executed, and not only analysed. If so, the bodies of functions are needed too.
-    runs: bool,
+    will_execute: bool,
     /// If set, a PL/pgSQL EXECUTE is assumed to reference all tables, since its SQL is unknown until run time.
-    dynamic: bool,
+    expands_dynamic_sql: bool,
 }
 
 /// Builds the catalog in which the SQL analyser resolves the names of `sql`. It holds only the objects that the
 /// statement may reference.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested_objects = RequestedObjects::new(sql, snapshot);
-    requested_objects.unnamed();
+    requested_objects.add_implicit_objects();
     requested_objects.add_dependencies();
-    requested_objects.names()
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns the locks to take before dynamic SQL is analysed: one on each view and table that `sql` may reference.
 pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    let mut requested = RequestedObjects { dynamic: false, ..RequestedObjects::new("", snapshot) };
-    requested.text(sql);
-    let mode = if requested.writes { Mode::RowExclusive } else { Mode::AccessShare };
+    let mut requested = RequestedObjects { expands_dynamic_sql: false, ..RequestedObjects::new("", snapshot) };
+    requested.add_named_in_text(sql);
+    let mode = if requested.may_write { Mode::RowExclusive } else { Mode::AccessShare };
     let views = requested.objects.values().filter(|object| object.kind == ObjectKind::View);
-    let tables =
-        requested.named.iter().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
+    let tables = requested
+        .direct_tables
+        .iter()
+        .filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
@@ -111,9 +113,13 @@ pub fn for_routines(
     snapshot: &CatalogSnapshot,
     described: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested = RequestedObjects { texts: texts.to_vec(), described, ..RequestedObjects::new("", snapshot) };
-    callers.object_ids().into_iter().for_each(|id| requested.by_id(id));
-    requested.unnamed();
+    let mut requested = RequestedObjects {
+        pending_texts: texts.to_vec(),
+        regclass_catalog: described,
+        ..RequestedObjects::new("", snapshot)
+    };
+    callers.object_ids().into_iter().for_each(|id| requested.add_object_by_id(id));
+    requested.add_implicit_objects();
     // Also add the tables of the catalog `callers`. A function argument, or a trigger's OLD and NEW, may have the row
     // type of such a table.
     callers
@@ -121,7 +127,7 @@ pub fn for_routines(
         .filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?))
         .for_each(|table| requested.add_table(table));
     requested.add_dependencies();
-    requested.names()
+    requested.analyzer_catalog()
 }
 
 /// Returns the names of the objects, other than tables, that the dynamic SQL text `dynamic` needs. The order is
@@ -143,7 +149,7 @@ pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
         .filter_map(|id| snapshot.sequence(*id))
         .filter(|sequence| sequence.owner.is_none());
     let system = requested_objects
-        .system
+        .system_table_names
         .iter()
         .filter(|(schema, name)| pg::relations::named(schema, name).is_some() || *schema == cluster::FLAREDB);
     let system = system.map(|(schema, name)| format!("{schema}.{}", in_quotes(name)));
@@ -159,10 +165,10 @@ pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatal
 /// Like [`about`] for a view, but also with the rules and triggers of the view and of the relations that it reads.
 pub fn with_rules(view: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested =
-        RequestedObjects { writes: true, constraints: false, ..RequestedObjects::defining("", snapshot) };
-    requested.by_id(view);
+        RequestedObjects { may_write: true, needs_constraints: false, ..RequestedObjects::for_ddl("", snapshot) };
+    requested.add_object_by_id(view);
     requested.add_dependencies();
-    requested.names()
+    requested.analyzer_catalog()
 }
 
 impl CatalogSnapshot {
@@ -220,9 +226,9 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
 
 /// Returns one analyser catalog for all the objects or tables with these ids.
 pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
-    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
+    let mut requested = RequestedObjects { will_execute: false, ..RequestedObjects::new("", snapshot) };
     for id in &ids {
-        requested.by_id(*id);
+        requested.add_object_by_id(*id);
         snapshot.by_id(*id).into_iter().for_each(|table| requested.add_table(table));
         // Add the input and output functions of an extension's type, because its `pg_type` row refers to them.
         if let Some(base) =
@@ -230,7 +236,7 @@ pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
         {
             let is_own = |user: &&Object| user.extension == base.extension && user.name.starts_with(&base.name);
             let functions = snapshot.users_of(*id).filter(|user| user.kind == ObjectKind::Function);
-            functions.filter(is_own).for_each(|function| requested.object(function));
+            functions.filter(is_own).for_each(|function| requested.add_object(function));
         }
     }
     requested.add_dependencies();
@@ -247,21 +253,21 @@ pub fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
 /// Returns an analyser catalog that contains `table`, its descendants and its partitioned ancestors. It also contains
 /// the objects, such as views, that depend on those tables.
 pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested_objects = RequestedObjects::defining("", snapshot);
-    snapshot.by_id(table.id).into_iter().for_each(|table| requested_objects.table(table));
-    requested_objects.users();
-    requested_objects.names()
+    let mut requested_objects = RequestedObjects::for_ddl("", snapshot);
+    snapshot.by_id(table.id).into_iter().for_each(|table| requested_objects.add_direct_table(table));
+    requested_objects.add_dependents();
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns an analyser catalog that contains the table or sequence `id`. It also contains the objects that depend on
 /// `id`, and the tables whose expressions reference `id`.
 pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested_objects = RequestedObjects::defining("", snapshot);
-    requested_objects.named_by_alias(id);
-    snapshot.users_of(id).for_each(|user| requested_objects.object(user));
-    tables_using(snapshot, id).for_each(|table| requested_objects.table(table));
+    let mut requested_objects = RequestedObjects::for_ddl("", snapshot);
+    requested_objects.add_by_id(id);
+    snapshot.users_of(id).for_each(|user| requested_objects.add_object(user));
+    tables_using(snapshot, id).for_each(|table| requested_objects.add_direct_table(table));
     requested_objects.add_dependencies();
-    requested_objects.names()
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns the catalog in which to analyse `text`, a new expression (such as a check) of the table or domain `owner`.
@@ -275,23 +281,23 @@ pub fn for_text(
     owner: u32,
     snapshot: &CatalogSnapshot,
 ) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
+    let mut requested = RequestedObjects { will_execute: false, ..RequestedObjects::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| requested.add_table(table));
     if let pg::binding::TextKind::Assignment(oid, _) = kind
         && let Some(id) = pg::oids::definer_of_type(oid)
     {
         snapshot.by_id(id).into_iter().for_each(|table| requested.add_table(table));
-        requested.by_id(id);
+        requested.add_object_by_id(id);
     }
-    requested.by_id(owner);
-    requested.unnamed();
+    requested.add_object_by_id(owner);
+    requested.add_implicit_objects();
     requested.add_dependencies();
-    requested.names()
+    requested.analyzer_catalog()
 }
 
 /// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
 pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot) -> BTreeSet<u32> {
-    closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
+    transitive_closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
 }
 
 /// Returns the SQL analyser's catalog for a [self-contained](pg::ParsedStatement::stands_alone) DDL statement. The
@@ -299,26 +305,26 @@ pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     // In a COMMENT statement, the quoted comment text references no objects, so do not search it for names.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
-    let mut requested_objects = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
-    requested_objects.unnamed();
+    let mut requested_objects = RequestedObjects::for_ddl(text.map_or(sql, |(head, _)| head), snapshot);
+    requested_objects.add_implicit_objects();
     requested_objects.add_dependencies();
-    requested_objects.names()
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
 pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested_objects = RequestedObjects::defining(sql, snapshot);
+    let mut requested_objects = RequestedObjects::for_ddl(sql, snapshot);
     let all =
         [ObjectKind::OperatorFamily, ObjectKind::OperatorClass].into_iter().flat_map(|kind| snapshot.of_kind(kind));
-    all.for_each(|object| requested_objects.object(object));
+    all.for_each(|object| requested_objects.add_object(object));
     requested_objects.add_dependencies();
-    requested_objects.names()
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns the analyser catalog for a DDL statement that changes existing objects. It contains the objects that the
 /// statement names, and all objects that depend on them.
 pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let (text, mut requested_objects) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
+    let (text, mut requested_objects) = (statement.text(), RequestedObjects::for_ddl(statement.text(), snapshot));
     let words = words(text);
     let named_objects = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
     let named_objects =
@@ -326,12 +332,15 @@ pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -
     let named_objects =
         named_objects.filter(|object| snapshot.searched().begins_with_temporary || !needs_schema(&words, object));
     let changed = with_users(named_objects.map(|object| object.id), snapshot);
-    changed.iter().for_each(|id| requested_objects.by_id(*id));
-    requested_objects.unnamed();
+    changed.iter().for_each(|id| requested_objects.add_object_by_id(*id));
+    requested_objects.add_implicit_objects();
     requested_objects.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
-    changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| requested_objects.table(table));
+    changed
+        .iter()
+        .flat_map(|id| tables_using(snapshot, *id))
+        .for_each(|table| requested_objects.add_direct_table(table));
     requested_objects.add_dependencies();
-    requested_objects.names()
+    requested_objects.analyzer_catalog()
 }
 
 /// Returns true if the SQL `text` contains `name`, either as one of the text's `words` or in double quotes.
@@ -361,7 +370,10 @@ fn needs_schema(words: &BTreeSet<String>, object: &Object) -> bool {
 }
 
 /// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
-fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: impl Fn(u32) -> I) -> BTreeSet<u32> {
+fn transitive_closure<I: Iterator<Item = u32>>(
+    first: impl IntoIterator<Item = u32>,
+    step: impl Fn(u32) -> I,
+) -> BTreeSet<u32> {
     let (mut next, mut reached) = (Vec::from_iter(first), BTreeSet::new());
     while let Some(id) = next.pop() {
         if reached.insert(id) {
@@ -374,39 +386,39 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
 /// Returns an analyser catalog that contains `table` and the objects that its defaults, checks and other expressions
 /// reference.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
-    let mut requested = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
-    snapshot.by_id(table.id).into_iter().for_each(|table| requested.table(table));
+    let mut requested = RequestedObjects { will_execute: false, ..RequestedObjects::new("", snapshot) };
+    snapshot.by_id(table.id).into_iter().for_each(|table| requested.add_direct_table(table));
     requested.add_dependencies();
-    requested.names()
+    requested.analyzer_catalog()
 }
 
 impl<'a> RequestedObjects<'a> {
     fn new(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         RequestedObjects {
             snapshot,
-            described: snapshot,
+            regclass_catalog: snapshot,
             tables: BTreeMap::new(),
-            named: BTreeSet::new(),
+            direct_tables: BTreeSet::new(),
             objects: BTreeMap::new(),
             sequences: BTreeSet::new(),
-            system: BTreeSet::new(),
-            texts: vec![sql.to_owned()],
-            writes: false,
+            system_table_names: BTreeSet::new(),
+            pending_texts: vec![sql.to_owned()],
+            may_write: false,
             may_use_any_relation: false,
             names_collations: false,
-            constraints: false,
-            runs: true,
-            dynamic: true,
+            needs_constraints: false,
+            will_execute: true,
+            expands_dynamic_sql: true,
         }
     }
 
     /// Starts collecting the catalog objects that the DDL statement `sql` needs for its analysis. All schemas are
     /// included.
-    fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+    fn for_ddl(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
         RequestedObjects {
-            constraints: true,
-            runs: false,
+            needs_constraints: true,
+            will_execute: false,
             objects: schemas.collect(),
             ..RequestedObjects::new(sql, snapshot)
         }
@@ -414,36 +426,40 @@ impl<'a> RequestedObjects<'a> {
 
     /// Adds the objects that a statement can use without naming them: casts, and text search objects, which a setting
     /// or a column may name. `satisfies_hash_partition` may get the oid of any partitioned table.
-    fn unnamed(&mut self) {
+    fn add_implicit_objects(&mut self) {
         let (snapshot, function) = (self.snapshot, pg::SATISFIES_HASH_PARTITION.as_bytes());
         let has_call =
             |text: &String| text.as_bytes().windows(function.len()).any(|window| window.eq_ignore_ascii_case(function));
-        if self.runs && self.texts.iter().any(has_call) {
+        if self.will_execute && self.pending_texts.iter().any(has_call) {
             snapshot
                 .tables()
                 .filter(|table| table.family.partitioned_by.is_some())
                 .for_each(|table| self.add_table(table));
         }
         let all = TEXT_SEARCH.into_iter().chain([ObjectKind::Cast]).flat_map(|kind| snapshot.of_kind(kind));
-        all.for_each(|object| self.object(object));
+        all.for_each(|object| self.add_object(object));
     }
 
     /// Collects the objects, such as views, that depend on any table collected so far.
-    fn users(&mut self) {
+    fn add_dependents(&mut self) {
         let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
-        Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
+        Vec::from_iter(users).into_iter().for_each(|object| self.add_object(object));
         self.add_dependencies();
     }
 
     /// Adds a table. Also adds its descendants, whose rows a scan includes, and its partitioned ancestors, whose
     /// triggers fire for it.
-    fn table(&mut self, table: &'a Table) {
-        if !self.named.insert(table.id) {
+    fn add_direct_table(&mut self, table: &'a Table) {
+        if !self.direct_tables.insert(table.id) {
             return;
         }
         let snapshot = self.snapshot;
         self.add_table(table);
-        snapshot.policies_of(table.id).iter().flat_map(|policy| policy.conditions()).for_each(|id| self.by_id(id));
+        snapshot
+            .policies_of(table.id)
+            .iter()
+            .flat_map(|policy| policy.conditions())
+            .for_each(|id| self.add_object_by_id(id));
         if !table.family.children.is_empty() {
             snapshot.descendants(table.id).into_iter().for_each(|member| self.add_table(member));
         }
@@ -455,10 +471,10 @@ impl<'a> RequestedObjects<'a> {
         if self.tables.insert(table.id, table).is_some() {
             return;
         }
-        table.collation_ids().for_each(|id| self.by_id(id));
+        table.collation_ids().for_each(|id| self.add_object_by_id(id));
         self.sequences.extend(table.columns.iter().filter_map(|column| column.sequence));
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
-            self.by_id(id);
+            self.add_object_by_id(id);
         }
         let snapshot = self.snapshot;
         table.row_types().filter_map(|id| snapshot.by_id(id)).for_each(|other| self.add_table(other));
@@ -466,56 +482,56 @@ impl<'a> RequestedObjects<'a> {
         let is_drawn = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
-        self.texts
+        self.pending_texts
             .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
     }
 
     /// Adds the table, sequence or object with this id to those that the analyser's catalog must contain.
-    fn named_by_alias(&mut self, id: u32) {
+    fn add_by_id(&mut self, id: u32) {
         let snapshot = self.snapshot;
-        self.by_id(id);
+        self.add_object_by_id(id);
         self.sequences.extend(snapshot.sequence(id).map(|sequence| sequence.id));
-        snapshot.by_id(id).into_iter().for_each(|table| self.table(table));
+        snapshot.by_id(id).into_iter().for_each(|table| self.add_direct_table(table));
     }
 
-    fn by_id(&mut self, id: u32) {
+    fn add_object_by_id(&mut self, id: u32) {
         if let Some(object) = self.snapshot.object(id) {
-            self.object(object);
+            self.add_object(object);
         }
     }
 
-    fn object(&mut self, object: &'a Object) {
-        let is_off = object.kind == ObjectKind::Rule && self.runs && !self.snapshot.rule_fires(object);
+    fn add_object(&mut self, object: &'a Object) {
+        let is_off = object.kind == ObjectKind::Rule && self.will_execute && !self.snapshot.rule_fires(object);
         let is_unknown = object.kind == ObjectKind::Note || !object.kind.has_sql_definition();
         if is_off || is_unknown || self.objects.insert(object.id, object).is_some() {
             return;
         }
-        let is_unread = object.kind == ObjectKind::Function && !self.runs;
+        let is_unread = object.kind == ObjectKind::Function && !self.will_execute;
         let statements = object.statements.iter().filter(|text| !is_comment(text));
-        self.texts.extend(statements.map(|text| if is_unread { without_body(text) } else { text.clone() }));
-        object.objects.iter().for_each(|id| self.by_id(*id));
+        self.pending_texts.extend(statements.map(|text| if is_unread { without_body(text) } else { text.clone() }));
+        object.objects.iter().for_each(|id| self.add_object_by_id(*id));
         for table in object.tables.iter().filter_map(|id| self.snapshot.by_id(*id)) {
-            self.table(table);
+            self.add_direct_table(table);
         }
     }
 
     fn add_dependencies(&mut self) {
-        while !self.texts.is_empty() {
-            while let Some(text) = self.texts.pop() {
-                self.text(&text);
+        while !self.pending_texts.is_empty() {
+            while let Some(text) = self.pending_texts.pop() {
+                self.add_named_in_text(&text);
             }
-            if self.writes {
-                self.triggers();
+            if self.may_write {
+                self.add_triggers_and_rules();
             }
         }
     }
 
     /// Adds everything that `text` may reference.
-    fn text(&mut self, text: &str) {
+    fn add_named_in_text(&mut self, text: &str) {
         let (words, snapshot) = (words(text), self.snapshot);
         let is_named = |name: &str| has_name(text, &words, name);
-        pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
-        self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
+        pg::aliases::ids(text).into_iter().for_each(|id| self.add_by_id(id));
+        self.may_write |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
         self.may_use_any_relation |=
             words.iter().any(|word| word.ends_with("regclass") || kind_implied_by(word).is_some());
         // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast, so a text that
@@ -531,28 +547,28 @@ impl<'a> RequestedObjects<'a> {
                 .iter()
                 .filter(|word| View::named(cluster::FLAREDB, word).is_some() || *word == pg::check_table::NAME);
             self.may_use_any_relation |= words.contains(pg::check_table::NAME);
-            self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+            self.system_table_names.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
         }
         if ["nextval", "currval", "setval"].iter().any(|word| words.contains(*word)) && computes_sequence(text) {
             self.sequences.extend(snapshot.sequences().map(|sequence| sequence.id));
         }
         if words.contains("pg_show_all_settings") {
-            self.texts.push("pg_settings".to_owned());
+            self.pending_texts.push("pg_settings".to_owned());
         }
         let standard = words.contains(INFORMATION_SCHEMA)
             || snapshot.searched().schemas().any(|candidate| candidate == INFORMATION_SCHEMA);
         for word in &words {
             let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
             let named_relations = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
-            self.system.extend(named_relations.map(|(schema, _)| (*schema, word.clone())));
+            self.system_table_names.extend(named_relations.map(|(schema, _)| (*schema, word.clone())));
         }
         // The statement of a PL/pgSQL EXECUTE is unknown until run time, so it may use any table.
-        if self.runs
-            && self.dynamic
+        if self.will_execute
+            && self.expands_dynamic_sql
             && words.contains("execute")
             && (words.contains("language") || words.contains("do"))
         {
-            snapshot.tables().for_each(|table| self.table(table));
+            snapshot.tables().for_each(|table| self.add_direct_table(table));
         }
         // Triggers on different tables may share a name. Collect a trigger only if the text also names its table, or a
         // partition of that.
@@ -562,29 +578,33 @@ impl<'a> RequestedObjects<'a> {
             tables.is_none_or(|tables| tables.iter().any(|table| is_named(&table.name)))
         };
         // With `pg_temp` first on the search path, a definition without a schema may replace a temporary function.
-        let may_replace = self.constraints && snapshot.searched().begins_with_temporary;
+        let may_replace = self.needs_constraints && snapshot.searched().begins_with_temporary;
         let named = |object: &&Object| {
             names_object(text, &words, object) && is_near(object) && (may_replace || !needs_schema(&words, object))
         };
         for id in snapshot.candidates_in(&words) {
-            snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
-            snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
+            snapshot
+                .by_id(id)
+                .into_iter()
+                .filter(|table| is_named(&table.name))
+                .for_each(|table| self.add_direct_table(table));
+            snapshot.object(id).into_iter().filter(named).for_each(|object| self.add_object(object));
             self.sequences
                 .extend(snapshot.sequence(id).filter(|candidate| is_named(&candidate.name)).map(|member| member.id));
         }
         let spoken = words.iter().filter_map(|word| kind_implied_by(word)).flat_map(|kind| snapshot.of_kind(kind));
-        spoken.for_each(|object| self.object(object));
+        spoken.for_each(|object| self.add_object(object));
         // The comparisons of an extension's type are no objects of their own.
         if words.iter().any(|word| kind_implied_by(word) == Some(ObjectKind::Operator)) {
             snapshot
                 .of_kind(ObjectKind::Type)
                 .filter(|candidate| candidate.extension.is_some())
-                .for_each(|member| self.object(member));
+                .for_each(|member| self.add_object(member));
         }
     }
 
     /// Collects the triggers and rules of all tables and views collected so far.
-    fn triggers(&mut self) {
+    fn add_triggers_and_rules(&mut self) {
         let snapshot = self.snapshot;
         let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
         for id in Vec::from_iter(self.tables.keys().copied().chain(views)) {
@@ -593,108 +613,114 @@ impl<'a> RequestedObjects<'a> {
                 ObjectKind::Rule => object.rule_of == Some(id) || object.objects.contains(&id),
                 _ => false,
             };
-            snapshot.users_of(id).filter(fires).for_each(|trigger| self.object(trigger));
+            snapshot.users_of(id).filter(fires).for_each(|trigger| self.add_object(trigger));
         }
     }
 
     /// Returns true if `table` is another session's temporary table that inherits from a parent. A statement on the
     /// parent must skip it.
-    fn is_detached(&self, table: &TableDescriptor) -> bool {
-        self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
+    fn is_other_session_child(&self, table: &TableDescriptor) -> bool {
+        self.will_execute && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
     }
 
     /// Returns the ids of the partitions that statements skip because DETACH PARTITION CONCURRENTLY is in progress.
     fn omitted_partitions(&self) -> Vec<u32> {
         let pending = self.tables.values().filter_map(|table| table.family.detach_pending);
-        pending.filter(|id| self.runs && self.tables.contains_key(id) && self.snapshot.omits_partition(*id)).collect()
+        pending
+            .filter(|id| self.will_execute && self.tables.contains_key(id) && self.snapshot.omits_partition(*id))
+            .collect()
     }
 
-    fn names(&self) -> SqlResult<Arc<AnalyzerCatalog>> {
+    fn analyzer_catalog(&self) -> SqlResult<Arc<AnalyzerCatalog>> {
         self.cached_catalog().map(|cached| Arc::clone(&cached.names))
     }
 
     fn cached_catalog(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
         let snapshot = self.snapshot;
-        if self.runs {
+        if self.will_execute {
             self.tables.values().try_for_each(|table| table.check_collator_versions())?;
         }
         let sources = || CacheKey {
-            tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
+            tables: self
+                .tables
+                .values()
+                .map(|table| (Table::clone(table), self.direct_tables.contains(&table.id)))
+                .collect(),
             detached: self
                 .tables
                 .values()
-                .filter(|table| self.is_detached(table))
+                .filter(|table| self.is_other_session_child(table))
                 .map(|table| table.id)
                 .chain(self.omitted_partitions())
                 .collect(),
             objects: self.objects.values().copied().cloned().collect(),
             sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
-            system: self.system.clone(),
-            constraints: self.constraints,
+            system: self.system_table_names.clone(),
+            constraints: self.needs_constraints,
             default_collation: snapshot.default_collation(),
-            names_collations: self.names_collations && self.runs,
+            names_collations: self.names_collations && self.will_execute,
             relations: None,
         };
-        let cached = analyzer_cache::of(sources(), || self.make())?;
+        let cached = analyzer_cache::get_or_build(sources(), || self.build_catalog())?;
         if !self.may_use_any_relation {
             return Ok(cached);
         }
-        let described = self.described;
+        let described = self.regclass_catalog;
         let views = described.of_kind(ObjectKind::View).cloned().collect();
         let relations = Some((described.tables().cloned().collect(), described.sequences().cloned().collect(), views));
-        analyzer_cache::of(CacheKey { relations, ..sources() }, || {
-            with_relations(AnalyzerCatalog::clone(&cached.names), described)
+        analyzer_cache::get_or_build(CacheKey { relations, ..sources() }, || {
+            add_relation_names(AnalyzerCatalog::clone(&cached.names), described)
         })
     }
 
-    fn make(&self) -> SqlResult<AnalyzerCatalog> {
+    fn build_catalog(&self) -> SqlResult<AnalyzerCatalog> {
         let mut making =
-            AnalyzerCatalogBuilder { names: AnalyzerCatalog::new(), done: BTreeSet::new(), requested: self };
-        making.names.set_default_collation(self.snapshot.default_collation());
+            AnalyzerCatalogBuilder { catalog: AnalyzerCatalog::new(), added_ids: BTreeSet::new(), requested: self };
+        making.catalog.set_default_collation(self.snapshot.default_collation());
         for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
-            making.object(schema)?;
+            making.add_object(schema)?;
         }
         for collation in self.objects.values().filter(|object| object.kind == ObjectKind::Collation) {
-            making.object(collation)?;
+            making.add_object(collation)?;
         }
         for sequence in self.sequences.iter().filter_map(|id| self.snapshot.sequence(*id)) {
-            making.names.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
+            making.catalog.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
         }
-        for (schema, name) in &self.system {
+        for (schema, name) in &self.system_table_names {
             if *schema == cluster::FLAREDB {
-                making.names.add_own_schema(schema)?;
+                making.catalog.add_own_schema(schema)?;
             }
             let Some(view) = View::named(schema, name).filter(|_| *schema == cluster::FLAREDB) else {
-                making.names.add_relation(schema, name)?;
+                making.catalog.add_relation(schema, name)?;
                 continue;
             };
             let columns: Vec<(&str, u32)> =
                 view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
-            making.names.add_view(schema, name, &columns)?;
+            making.catalog.add_view(schema, name, &columns)?;
         }
         // Add the types before the tables, because adding an object between two tables makes the builder copy the whole
         // analyser catalog.
         let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
-        self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
-        self.tables.values().try_for_each(|table| making.table(table))?;
-        self.objects.values().try_for_each(|object| making.object(object))?;
-        self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
-        if self.names_collations && self.runs {
-            making.names.add_collation_names()?;
+        self.objects.values().filter(is_plain_type).try_for_each(|object| making.add_object(object))?;
+        self.tables.values().try_for_each(|table| making.add_table(table))?;
+        self.objects.values().try_for_each(|object| making.add_object(object))?;
+        self.omitted_partitions().into_iter().try_for_each(|id| making.catalog.detach(id))?;
+        if self.names_collations && self.will_execute {
+            making.catalog.add_collation_names()?;
         }
-        Ok(making.names.finish()?)
+        Ok(making.catalog.finish()?)
     }
 }
 
 /// Adds the collected items to an analyser catalog in dependency order.
 struct AnalyzerCatalogBuilder<'a> {
-    names: AnalyzerCatalog,
-    done: BTreeSet<u32>,
+    catalog: AnalyzerCatalog,
+    added_ids: BTreeSet<u32>,
     requested: &'a RequestedObjects<'a>,
 }
 
 /// Adds the names of all relations in `snapshot` that the analyser catalog `names` still lacks.
-fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
+fn add_relation_names(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
     for table in snapshot.tables() {
         names.add_name(oids::of(table.id), &table.schema, &table.name)?;
         oids::indexes(table).try_for_each(|(oid, name)| names.add_name(oid, &table.schema, name))?;
@@ -713,18 +739,18 @@ fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> Sql
 }
 
 impl AnalyzerCatalogBuilder<'_> {
-    fn table(&mut self, table: &TableDescriptor) -> SqlResult<()> {
-        if !self.done.insert(table.id) {
+    fn add_table(&mut self, table: &TableDescriptor) -> SqlResult<()> {
+        if !self.added_ids.insert(table.id) {
             return Ok(());
         }
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             if let Some(object) = self.requested.objects.get(&id) {
-                self.object(object)?;
+                self.add_object(object)?;
             }
         }
         for id in table.row_types() {
             if let Some(other) = self.requested.tables.get(&id) {
-                self.table(other)?;
+                self.add_table(other)?;
             }
         }
         // First add the functions that the table's expressions call, and the types that they cast to.
@@ -735,59 +761,65 @@ impl AnalyzerCatalogBuilder<'_> {
             routine_ids.contains(&object.id)
                 || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
         });
-        called.into_iter().try_for_each(|function| self.object(function))?;
+        called.into_iter().try_for_each(|function| self.add_object(function))?;
         let requested = self.requested;
-        routine_ids.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.table(other))?;
+        routine_ids.iter().filter_map(|id| requested.tables.get(id)).try_for_each(|other| self.add_table(other))?;
         let parents = table.family.parents.iter().filter_map(|id| self.requested.tables.get(id));
-        let parents: Vec<&Table> = parents.copied().filter(|_| !self.requested.is_detached(table)).collect();
-        parents.iter().try_for_each(|parent| self.table(parent))?;
-        match self.requested.named.contains(&table.id) || table.family.partitioned_by.is_some() {
-            true => add(&mut self.names, table, self.requested.snapshot)?,
-            false => add_rows(&mut self.names, table)?,
+        let parents: Vec<&Table> = parents.copied().filter(|_| !self.requested.is_other_session_child(table)).collect();
+        parents.iter().try_for_each(|parent| self.add_table(parent))?;
+        match self.requested.direct_tables.contains(&table.id) || table.family.partitioned_by.is_some() {
+            true => add(&mut self.catalog, table, self.requested.snapshot)?,
+            false => add_table_columns(&mut self.catalog, table)?,
         }
         // Only DDL needs the table's CHECK constraints and indexes, and only if the table's expressions reference a
         // user-defined object.
-        if self.requested.constraints && !table.family.callable.is_empty() {
+        if self.requested.needs_constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
-                self.names.add_constraint(&table.schema, &table.name, &check.name, &check.expr, oids::of(check.id))?;
+                self.catalog.add_constraint(
+                    &table.schema,
+                    &table.name,
+                    &check.name,
+                    &check.expr,
+                    oids::of(check.id),
+                )?;
             }
             let btree = |index: &&ExpressionIndex| !index.unique && index.definition.contains(" USING btree ");
             for index in table.expression_indexes.iter().filter(btree).filter(|index| index.exclusion.is_none()) {
-                self.names.add_index(oids::of(index.id), &index.statement(table))?;
+                self.catalog.add_index(oids::of(index.id), &index.statement(table))?;
             }
         }
-        link(&mut self.names, table, &parents)
+        attach_to_parents(&mut self.catalog, table, &parents)
     }
 
-    fn object(&mut self, object: &Object) -> SqlResult<()> {
-        if !self.done.insert(object.id) {
+    fn add_object(&mut self, object: &Object) -> SqlResult<()> {
+        if !self.added_ids.insert(object.id) {
             return Ok(());
         }
         for needed in object.objects.iter().filter_map(|id| self.requested.objects.get(id)) {
-            self.object(needed)?;
+            self.add_object(needed)?;
         }
         for needed in object.tables.iter().filter_map(|id| self.requested.tables.get(id)) {
-            self.table(needed)?;
+            self.add_table(needed)?;
         }
         if matches!(object.kind, ObjectKind::Extension | ObjectKind::Database) {
             return Ok(());
         }
         if object.is_gone() {
-            return Ok(self.names.drop_public()?);
+            return Ok(self.catalog.drop_public()?);
         }
         for temporary in object.path.iter().chain([&object.schema]).filter(|schema| schema.starts_with(TEMPORARY)) {
-            self.names.add_schema(temporary)?;
+            self.catalog.add_schema(temporary)?;
         }
-        let parts = closure([object.id], |id| {
+        let parts = transitive_closure([object.id], |id| {
             self.requested.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
         });
-        self.names.add_object_of(object.id, &object.statements, object.statement_path(), &parts)?;
-        Ok(self.names.set_body_path(object.id, &object.path)?)
+        self.catalog.add_object_of(object.id, &object.statements, object.statement_path(), &parts)?;
+        Ok(self.catalog.set_body_path(object.id, &object.path)?)
     }
 }
 
 /// Adds a table with only its column names and types.
-fn add_rows(names: &mut AnalyzerCatalog, table: &TableDescriptor) -> SqlResult<()> {
+fn add_table_columns(names: &mut AnalyzerCatalog, table: &TableDescriptor) -> SqlResult<()> {
     let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
     add_collations(names, table);
     Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
@@ -802,7 +834,7 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
     let mut names = snapshot.callable(all.iter().filter_map(|table| table.family.partitioned_by.as_deref())).names()?;
     for table in all {
         match &table.family.partitioned_by {
-            None => add_rows(&mut names, table)?,
+            None => add_table_columns(&mut names, table)?,
             Some(by) => {
                 let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
                 add_collations(&mut names, table);
@@ -810,7 +842,7 @@ pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlRe
             }
         }
         if let Some(parent) = snapshot.partitioned(table.id).filter(|_| apart != Some(table.id)) {
-            link(&mut names, table, &[parent])?;
+            attach_to_parents(&mut names, table, &[parent])?;
         }
     }
     Ok(names)
@@ -839,7 +871,7 @@ pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
 }
 
 /// Attaches a table that is already in `names` to `parents`, as a partition or an inheritance child.
-fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]) -> SqlResult<()> {
+fn attach_to_parents(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]) -> SqlResult<()> {
     let parents: Vec<u32> = parents.iter().map(|parent| parent.id).collect();
     match (&table.family.partition, parents.as_slice()) {
         (_, []) => Ok(()),

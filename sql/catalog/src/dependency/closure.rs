@@ -33,10 +33,10 @@ struct DependencyFlags {
 /// The entities named in a DROP, and everything that depends on them.
 pub struct DropClosure<'a> {
     graph: Graph<'a>,
-    named: Vec<Address>,
-    reached: BTreeMap<Address, DependencyFlags>,
+    targets: Vec<Address>,
+    flags_by_address: BTreeMap<Address, DependencyFlags>,
     /// The entities in drop order (dependents first), each with the entity through which it was reached.
-    order: Vec<(Address, Option<Address>)>,
+    drop_order: Vec<(Address, Option<Address>)>,
 }
 
 impl<'a> DropClosure<'a> {
@@ -45,18 +45,18 @@ impl<'a> DropClosure<'a> {
     pub fn of(catalog: &'a CatalogSnapshot, targets: &[Address]) -> SqlResult<Self> {
         let mut closure = DropClosure {
             graph: Graph::new(catalog),
-            named: targets.to_vec(),
-            reached: BTreeMap::new(),
-            order: Vec::new(),
+            targets: targets.to_vec(),
+            flags_by_address: BTreeMap::new(),
+            drop_order: Vec::new(),
         };
         for address in targets {
             closure.visit(*address, DependencyFlags { is_silent: true, ..DependencyFlags::default() }, None)?;
         }
-        for (address, _) in closure.order.clone() {
+        for (address, _) in closure.drop_order.clone() {
             let above =
                 closure.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
-            if let Some(above) = above.filter(|_| !closure.reached[&address].with_partition) {
-                return Err(closure.required(address, above.referenced));
+            if let Some(above) = above.filter(|_| !closure.flags_by_address[&address].with_partition) {
+                return Err(closure.required_by_owner_error(address, above.referenced));
             }
         }
         Ok(closure)
@@ -64,26 +64,26 @@ impl<'a> DropClosure<'a> {
 
     /// Returns true if the DROP removes the object at `address`, either directly or as part of its relation.
     pub fn has(&self, address: Address) -> bool {
-        self.reached.contains_key(&address) || self.reached.contains_key(&address.whole())
+        self.flags_by_address.contains_key(&address) || self.flags_by_address.contains_key(&address.whole())
     }
 
     /// Returns true if the object at `address` is a partition's copy of its parent's index, constraint or trigger.
     pub fn is_partition_member(&self, address: Address) -> bool {
-        self.reached.get(&address).is_some_and(|reached| reached.with_partition)
+        self.flags_by_address.get(&address).is_some_and(|reached| reached.with_partition)
     }
 
     /// Returns true if the object at `address` has a normal dependency on another one that the DROP removes.
     pub fn is_normal_dependent(&self, address: Address) -> bool {
-        self.reached.get(&address).is_some_and(|reached| reached.is_normal)
+        self.flags_by_address.get(&address).is_some_and(|reached| reached.is_normal)
     }
 
     /// Returns all entities in drop order: dependents first.
     pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Address> {
-        self.order.iter().map(|(address, _)| *address)
+        self.drop_order.iter().map(|(address, _)| *address)
     }
 
     fn visit(&mut self, address: Address, how: DependencyFlags, cause: Option<Address>) -> SqlResult<()> {
-        if let Some(reached) = self.reached.get_mut(&address) {
+        if let Some(reached) = self.flags_by_address.get_mut(&address) {
             reached.is_silent |= how.is_silent;
             reached.with_partition |= how.with_partition;
             reached.is_normal |= how.is_normal;
@@ -98,18 +98,21 @@ impl<'a> DropClosure<'a> {
                 self.visit(owner, DependencyFlags { is_normal: true, ..DependencyFlags::default() }, cause)?;
                 return self.visit(address, how, cause);
             }
-            Some(owner) if self.named.iter().any(|target| target.covers(owner)) => return Ok(()),
+            Some(owner) if self.targets.iter().any(|target| target.covers(owner)) => return Ok(()),
             Some(owner) => {
                 let above =
                     self.graph.dependencies(address).into_iter().find(|row| row.kind == DependencyKind::PartitionPri);
-                return Err(self.required(address, above.map_or(owner, |row| row.referenced)));
+                return Err(self.required_by_owner_error(address, above.map_or(owner, |row| row.referenced)));
             }
-            None => self.reached.insert(address, how),
+            None => self.flags_by_address.insert(address, how),
         };
         let mut dependents = self.graph.dependents(address);
         // Visit the newest dependent first. A table's constraints count as newer than its defaults.
         let order = |dependent: Address| {
-            (Reverse((self.age(dependent), dependent.class == PG_CONSTRAINT, dependent.oid)), dependent.column)
+            (
+                Reverse((self.creation_order(dependent), dependent.class == PG_CONSTRAINT, dependent.oid)),
+                dependent.column,
+            )
         };
         dependents.sort_by_cached_key(|row| order(row.dependent));
         for row in dependents {
@@ -121,17 +124,17 @@ impl<'a> DropClosure<'a> {
                 Some(address),
             )?;
         }
-        self.order.push((address, cause));
+        self.drop_order.push((address, cause));
         Ok(())
     }
 
     /// Returns the id of the entity's descriptor as a sort key: ids increase in creation order.
-    fn age(&self, address: Address) -> Option<u32> {
+    fn creation_order(&self, address: Address) -> Option<u32> {
         let holder = || self.graph.catalog.entity(address).and_then(Entity::table).map(|table| table.id);
         object_of(address.oid).or(table_of(address.oid)).or_else(holder)
     }
 
-    fn required(&self, part: Address, owner: Address) -> SqlError {
+    fn required_by_owner_error(&self, part: Address, owner: Address) -> SqlError {
         let [part, owner] = [part, owner].map(|address| self.graph.catalog.described(address));
         SqlError::new(
             SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
@@ -144,9 +147,10 @@ impl<'a> DropClosure<'a> {
     /// do and `cascade` is false, fails with 2BP01.
     pub fn report(&self, cascade: bool) -> SqlResult<Option<SqlError>> {
         let described = |address| self.graph.catalog.described(address);
-        let is_listed =
-            |address: Address| !self.reached[&address].is_silent && (address.column == 0 || !self.has(address.whole()));
-        let listed = self.order.iter().rev().filter(|(address, _)| is_listed(*address));
+        let is_listed = |address: Address| {
+            !self.flags_by_address[&address].is_silent && (address.column == 0 || !self.has(address.whole()))
+        };
+        let listed = self.drop_order.iter().rev().filter(|(address, _)| is_listed(*address));
         let listed = Vec::from_iter(listed.filter_map(|(address, cause)| Some((*address, (*cause)?))));
         let mut lines = Vec::from_iter(listed.iter().take(MAX_LISTED).map(|(address, cause)| match cascade {
             true => format!("drop cascades to {}", described(*address)),
@@ -158,7 +162,7 @@ impl<'a> DropClosure<'a> {
             more => lines.push(format!("and {more} other objects")),
         }
         let notice = |message: String| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message);
-        let refusal = match (&lines[..], cascade, &self.named[..]) {
+        let refusal = match (&lines[..], cascade, &self.targets[..]) {
             ([], ..) => return Ok(None),
             ([one], true, _) => return Ok(Some(notice(one.clone()))),
             (_, true, _) => {

@@ -29,10 +29,12 @@ use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 /// Returns what the tables, sequences and objects with these ids depend on. Includes the dependencies of their parts,
 /// such as columns, indexes and constraints.
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
-    let (ids, mut rows) = (BTreeSet::from_iter(ids), Rows::default());
-    ids.iter().filter_map(|id| catalog.by_id(*id)).for_each(|table| of_table::add(&mut rows, catalog, table));
+    let (ids, mut rows) = (BTreeSet::from_iter(ids), DependencySet::default());
+    ids.iter()
+        .filter_map(|id| catalog.by_id(*id))
+        .for_each(|table| of_table::add_dependencies(&mut rows, catalog, table));
     ids.iter().filter_map(|id| catalog.sequence(*id)).for_each(|sequence| add_sequence(&mut rows, catalog, sequence));
-    of_object::add(&mut rows, catalog, ids.iter().filter_map(|id| catalog.object(*id)));
+    of_object::add_dependencies(&mut rows, catalog, ids.iter().filter_map(|id| catalog.object(*id)));
     rows.0.into_iter().collect()
 }
 
@@ -49,9 +51,9 @@ pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
 }
 
 #[derive(Default)]
-struct Rows(BTreeSet<Dependency>);
+struct DependencySet(BTreeSet<Dependency>);
 
-impl Rows {
+impl DependencySet {
     fn add(&mut self, dependent: Address, kind: DependencyKind, referenced: impl IntoIterator<Item = Address>) {
         self.0.extend(referenced.into_iter().map(|referenced| Dependency { dependent, referenced, kind }));
     }
@@ -70,7 +72,7 @@ fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
     catalog.entity(address).is_some()
 }
 
-fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence) {
+fn add_sequence(rows: &mut DependencySet, catalog: &CatalogSnapshot, sequence: &Sequence) {
     let address = Address::relation(oids::of(sequence.id));
     rows.add(address, DependencyKind::Normal, [schema_address(catalog, &sequence.schema)]);
     let Some((owner, table)) = sequence.owner.and_then(|owner| Some((owner, catalog.by_id(owner.table)?))) else {
@@ -86,9 +88,9 @@ fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence)
 struct Graph<'a> {
     catalog: &'a CatalogSnapshot,
     /// The ids of the catalog descriptors whose dependencies have already been loaded into this graph.
-    read: BTreeSet<u32>,
+    loaded_ids: BTreeSet<u32>,
     /// The ids of the descriptors whose possible dependents have all been loaded into the graph.
-    searched: BTreeSet<u32>,
+    dependents_loaded: BTreeSet<u32>,
     /// The dependencies, keyed by the referenced object (without the column).
     incoming: BTreeMap<Address, Vec<Dependency>>,
     /// The loaded dependencies, keyed by the dependent object.
@@ -98,22 +100,28 @@ struct Graph<'a> {
 impl<'a> Graph<'a> {
     fn new(catalog: &'a CatalogSnapshot) -> Self {
         let (read, searched) = (BTreeSet::new(), BTreeSet::new());
-        Graph { catalog, read, searched, incoming: BTreeMap::new(), outgoing: BTreeMap::new() }
+        Graph {
+            catalog,
+            loaded_ids: read,
+            dependents_loaded: searched,
+            incoming: BTreeMap::new(),
+            outgoing: BTreeMap::new(),
+        }
     }
 
     fn dependents(&mut self, address: Address) -> Vec<Dependency> {
-        self.search(address);
+        self.load_dependents(address);
         let rows = self.incoming.get(&address.whole()).into_iter().flatten();
         rows.filter(|row| address.covers(row.referenced)).copied().collect()
     }
 
     fn dependencies(&mut self, address: Address) -> Vec<Dependency> {
-        self.search(address);
+        self.load_dependents(address);
         self.outgoing.get(&address).cloned().unwrap_or_default()
     }
 
     /// Loads into the graph the dependencies of the object at `address`, and of all objects that may depend on it.
-    fn search(&mut self, address: Address) {
+    fn load_dependents(&mut self, address: Address) {
         let catalog = self.catalog;
         let mut ids = match catalog.entity(address) {
             None => return,
@@ -126,7 +134,7 @@ impl<'a> Graph<'a> {
             let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
             ids.extend(members.map(|member| member.id));
         }
-        ids.retain(|id| self.read.insert(*id));
+        ids.retain(|id| self.loaded_ids.insert(*id));
         for row in of(catalog, ids) {
             self.incoming.entry(row.referenced.whole()).or_default().push(row);
             self.outgoing.entry(row.dependent).or_default().push(row);
@@ -135,7 +143,7 @@ impl<'a> Graph<'a> {
 
     /// Returns `id` and the ids of the descriptors that may depend on it. Empty if already called for this id.
     fn possible_dependents(&mut self, id: u32) -> Vec<u32> {
-        if !self.searched.insert(id) {
+        if !self.dependents_loaded.insert(id) {
             return Vec::new();
         }
         let catalog = self.catalog;

@@ -8,7 +8,7 @@ use crate::{
 /// Returns the indexes of a partition that are attached to indexes of its parent. Empty for any other table.
 pub fn index_links(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<IndexLink> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
-    let mut links = table.stored_index_links().unwrap_or_else(|| by_definition(table, parent));
+    let mut links = table.stored_index_links().unwrap_or_else(|| match_by_definition(table, parent));
     let (index_ids, above) = (table.index_ids(), parent.index_ids());
     links.retain(|link| index_ids.contains(&link.own) && above.contains(&link.above));
     links
@@ -27,7 +27,7 @@ pub fn index_tree(catalog: &CatalogSnapshot, table: &TableDescriptor, index: u32
 
 /// Pairs each index of `parent` with the first free index of the same definition, for a partition without recorded
 /// links.
-fn by_definition(table: &TableDescriptor, parent: &TableDescriptor) -> Vec<IndexLink> {
+fn match_by_definition(table: &TableDescriptor, parent: &TableDescriptor) -> Vec<IndexLink> {
     let mut links = vec![IndexLink { own: PRIMARY_INDEX, above: PRIMARY_INDEX }];
     let is_free = |links: &[IndexLink], id: u32| links.iter().all(|link| link.own != id);
     for above in &parent.indexes {

@@ -9,10 +9,14 @@ use pg::{
     oids::{id_of, object_of, table_of},
 };
 
-use super::{Rows, is_droppable, schema_address};
+use super::{DependencySet, is_droppable, schema_address};
 use crate::{Address, CatalogSnapshot, Object, analyzer_catalog, oids};
 
-pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
+pub(super) fn add_dependencies<'a>(
+    rows: &mut DependencySet,
+    catalog: &CatalogSnapshot,
+    objects: impl Iterator<Item = &'a Object>,
+) {
     let mut addresses = Vec::new();
     for object in objects {
         match object.kind {
@@ -34,17 +38,19 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
     match analyzer_catalog::groups(addresses.iter().map(|object| object.id), catalog) {
         Ok(groups) => {
             let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
-            members.zip(addresses).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
+            members
+                .zip(addresses)
+                .for_each(|((_, names), object)| add_analyzed_dependencies(rows, catalog, object, names));
         }
         Err(_) => addresses.into_iter().for_each(|object| match analyzer_catalog::about(object.id, catalog) {
-            Ok(names) => add_made(rows, catalog, object, &names),
-            Err(_) => add_broken(rows, catalog, object),
+            Ok(names) => add_analyzed_dependencies(rows, catalog, object, &names),
+            Err(_) => add_fallback_dependencies(rows, catalog, object),
         }),
     }
 }
 
 /// Adds the dependencies of an event trigger or of a member of a publication, whose address is `address`.
-fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, address: Address) {
+fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, address: Address) {
     let (class, kind) =
         if object.kind == ObjectKind::EventTrigger { (PG_PROC, Normal) } else { (PG_PUBLICATION, Auto) };
     rows.add(address, kind, object.objects.iter().map(|id| Address::new(class, oids::view(*id))));
@@ -64,14 +70,14 @@ fn add_referenced(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, a
 
 /// Fallback for an object whose definition fails analysis: records dependencies on its schema and tables, so that DROP
 /// … CASCADE can still remove it.
-fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
+fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object) {
     let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
 /// Returns what `object` depends on. Takes the dependencies that the SQL analyser records, and adds those that it
 /// misses: the operators and row types that the object uses, and the tables and columns that it writes.
-fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
+fn analyzed_dependencies(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
         |id: &u32| rows.iter().any(|row| object_of(row.referenced.oid).or(table_of(row.referenced.oid)) == Some(*id));
@@ -95,9 +101,14 @@ fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependenc
     rows
 }
 
-fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &AnalyzerCatalog) {
+fn add_analyzed_dependencies(
+    rows: &mut DependencySet,
+    catalog: &CatalogSnapshot,
+    object: &Object,
+    names: &AnalyzerCatalog,
+) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
-    let mut all = recorded_and_named(object, names);
+    let mut all = analyzed_dependencies(object, names);
     let query = all.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
     for id in object.statements.iter().flat_map(|text| catalog.collations_in(text)) {
         let (dependent, referenced) = (query.or(names.addresses(object.id).pop()), super::collation_address(id));

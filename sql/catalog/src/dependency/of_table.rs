@@ -8,19 +8,19 @@ use pg::{
     oids::{row_type, row_type_array},
 };
 
-use super::{Rows, is_droppable, schema_address};
+use super::{DependencySet, is_droppable, schema_address};
 use crate::{
     Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::ExpressionIndex, oids,
     snapshot::directory::words,
 };
 
-pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
+pub(super) fn add_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, table: &Table) {
     let mut adding = DependencyCollector { rows, catalog, table };
-    adding.table();
-    table.visible().for_each(|(at, _)| adding.column(at));
-    adding.indexes();
-    table.expression_indexes.iter().for_each(|index| adding.expression_index(index));
-    adding.constraints();
+    adding.add_table();
+    table.visible().for_each(|(at, _)| adding.add_column(at));
+    adding.add_indexes();
+    table.expression_indexes.iter().for_each(|index| adding.add_expression_index(index));
+    adding.add_constraints();
     for member in partition_members(catalog, table) {
         rows.add(member.own, PartitionPri, [member.above]);
         rows.add(member.own, PartitionSec, [table.address()]);
@@ -28,17 +28,17 @@ pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
 }
 
 struct DependencyCollector<'a> {
-    rows: &'a mut Rows,
+    rows: &'a mut DependencySet,
     catalog: &'a CatalogSnapshot,
     table: &'a Table,
 }
 
-fn columns(table: &TableDescriptor, positions: impl IntoIterator<Item = usize>) -> Vec<Address> {
+fn column_addresses(table: &TableDescriptor, positions: impl IntoIterator<Item = usize>) -> Vec<Address> {
     positions.into_iter().map(|at| table.column_address(at)).collect()
 }
 
 impl DependencyCollector<'_> {
-    fn table(&mut self) {
+    fn add_table(&mut self) {
         let (table, address) = (self.table, self.table.address());
         self.rows.add(address, Normal, [schema_address(self.catalog, &table.schema)]);
         let [row, array] = [row_type(address.oid), row_type_array(address.oid)].map(|oid| Address::new(PG_TYPE, oid));
@@ -48,16 +48,17 @@ impl DependencyCollector<'_> {
         let parents = table.family.parents.iter().map(|id| Address::relation(oids::of(*id)));
         self.rows.add(address, if table.family.partition.is_some() { Auto } else { Normal }, parents);
         if let Some(key) = &table.family.partitioned_by {
-            let read = columns(table, table.partition_columns().iter().filter_map(|name| table.position(name)));
+            let read =
+                column_addresses(table, table.partition_columns().iter().filter_map(|name| table.position(name)));
             read.into_iter().for_each(|column| self.rows.add(column, Internal, [address]));
-            self.named_in(address, TextKind::PartitionKey, key);
+            self.depend_on_expression(address, TextKind::PartitionKey, key);
         }
         for policy in self.catalog.policies_of(table.id) {
             self.rows.add(Address::new(PG_POLICY, oids::of(policy.id)), Auto, [address]);
         }
     }
 
-    fn column(&mut self, at: usize) {
+    fn add_column(&mut self, at: usize) {
         let (table, column, column_address) = (self.table, &self.table.columns[at], self.table.column_address(at));
         let of_type = Address::new(PG_TYPE, column.column_type.pg_type.oid());
         self.rows.add(column_address, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
@@ -69,24 +70,24 @@ impl DependencyCollector<'_> {
         let default = Address::new(PG_ATTRDEF, oids::default(table, column.id));
         if let Some(text) = &column.generated {
             self.rows.add(default, Internal, [column_address]);
-            self.rows.add(default, Normal, columns(table, table.read_by(text)));
-            self.named_in(default, column.assignment(), text);
+            self.rows.add(default, Normal, column_addresses(table, table.read_by(text)));
+            self.depend_on_expression(default, column.assignment(), text);
         } else if let Some(text) = &column.default {
             self.rows.add(default, Auto, [column_address]);
             match column.sequence {
                 Some(sequence) => self.rows.add(default, Normal, [Address::relation(oids::of(sequence))]),
-                None => self.named_in(default, column.assignment(), text),
+                None => self.depend_on_expression(default, column.assignment(), text),
             }
         }
     }
 
     /// Makes an index or constraint depend on the columns at `positions`, or on the table if there are none.
     fn depend_on_columns(&mut self, part: Address, positions: impl IntoIterator<Item = usize>) {
-        let columns = columns(self.table, positions);
+        let columns = column_addresses(self.table, positions);
         self.rows.add(part, Auto, columns.is_empty().then(|| self.table.address()).into_iter().chain(columns));
     }
 
-    fn indexes(&mut self) {
+    fn add_indexes(&mut self) {
         let table = self.table;
         if table.primary_key.is_some() {
             let constraint = Address::new(PG_CONSTRAINT, oids::primary_constraint(table));
@@ -101,7 +102,7 @@ impl DependencyCollector<'_> {
         }
     }
 
-    fn expression_index(&mut self, index: &ExpressionIndex) {
+    fn add_expression_index(&mut self, index: &ExpressionIndex) {
         let (table, address) = (self.table, Address::relation(oids::of(index.id)));
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
@@ -115,14 +116,14 @@ impl DependencyCollector<'_> {
             self.rows.add(address, Internal, [constraint]);
             let computed = index.keys.iter().filter(|key| table.key_column(key).is_none()).map(|key| &key.expr);
             let read = computed.chain(&index.predicate).flat_map(|text| table.read_by(text));
-            self.rows.add(address, Auto, columns(table, read));
+            self.rows.add(address, Auto, column_addresses(table, read));
         } else {
             self.depend_on_columns(address, texts().flat_map(|text| table.read_by(text)).chain(included));
             let has_column =
                 !clauses.included.is_empty() || index.keys.iter().any(|key| table.key_column(key).is_some());
             self.rows.add(address, Auto, (!has_column).then(|| table.address()));
         }
-        texts().for_each(|text| self.named_in(address, TextKind::Expression, text));
+        texts().for_each(|text| self.depend_on_expression(address, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
             let (type_oid, explicit_class) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
             let found = self.catalog.class_of_stored_key(index.method(), type_oid, explicit_class).ok()?;
@@ -131,13 +132,13 @@ impl DependencyCollector<'_> {
         self.rows.add(address, Normal, classes.map(|oid| Address::new(PG_OPCLASS, oid)));
     }
 
-    fn constraints(&mut self) {
+    fn add_constraints(&mut self) {
         let (catalog, table) = (self.catalog, self.table);
         for check in &table.checks {
             let address = Address::new(PG_CONSTRAINT, oids::of(check.id));
             self.depend_on_columns(address, table.read_by(&check.expr));
-            self.rows.add(address, Normal, columns(table, table.read_by(&check.expr)));
-            self.named_in(address, TextKind::Expression, &check.expr);
+            self.rows.add(address, Normal, column_addresses(table, table.read_by(&check.expr)));
+            self.depend_on_expression(address, TextKind::Expression, &check.expr);
         }
         for key in &table.foreign_keys {
             let address = Address::new(PG_CONSTRAINT, oids::of(key.id));
@@ -154,7 +155,7 @@ impl DependencyCollector<'_> {
                     let above = catalog.partitioned(parent.id).and_then(constraint_for);
                     self.rows.add(dependent, Internal, [above.unwrap_or(address)]);
                 }
-                self.rows.add(dependent, Normal, columns(parent, key.referenced.iter().copied()));
+                self.rows.add(dependent, Normal, column_addresses(parent, key.referenced.iter().copied()));
                 self.rows.add(dependent, Normal, [Address::relation(oids::index_of_key(parent, &key))]);
             }
         }
@@ -162,7 +163,7 @@ impl DependencyCollector<'_> {
 
     /// Records that `part` of the table, such as a check or a default, depends on the objects that its expression
     /// `text` references. Skips the analysis if the text cannot name a user-defined object.
-    fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
+    fn depend_on_expression(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
         self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
         let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);

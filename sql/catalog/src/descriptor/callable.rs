@@ -20,7 +20,7 @@ pub struct ReferencedRoutines {
     pub(crate) collations: Vec<Object>,
     /// The ids of the functions, operators and relations that the expressions reference directly. Stored SQL embeds
     /// these ids in its text (see `pg::aliases`).
-    pub(crate) named: BTreeSet<u32>,
+    pub(crate) direct_ids: BTreeSet<u32>,
     /// The user-defined functions and operators that the expressions may call, directly or indirectly, in dependency
     /// order.
     pub(crate) objects: Vec<Object>,
@@ -34,7 +34,7 @@ pub struct ReferencedRoutines {
 impl ReferencedRoutines {
     /// The ids of the functions, operators and relations that the expressions reference directly.
     pub fn named(&self) -> &BTreeSet<u32> {
-        &self.named
+        &self.direct_ids
     }
 
     /// Returns the user-defined functions and operators that the expressions may call, in dependency order.
@@ -69,13 +69,13 @@ impl ReferencedRoutines {
 
     /// Returns true if the expressions reference no user-defined function, operator or relation.
     pub fn is_empty(&self) -> bool {
-        self.named.is_empty()
+        self.direct_ids.is_empty()
     }
 
     /// Returns the search path for the names inside the bodies of these functions. It is based on the path at CREATE
     /// FUNCTION time, so that an expression index gets the same values from every session.
     pub fn body_path(&self) -> Vec<String> {
-        let named_objects = self.objects.iter().filter(|object| self.named.contains(&object.id));
+        let named_objects = self.objects.iter().filter(|object| self.direct_ids.contains(&object.id));
         let schemas = named_objects.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
@@ -99,7 +99,7 @@ impl ReferencedRoutines {
             names.add_schema(&object.schema)?;
             match names.add_object(object.id, &object.statements, object.statement_path()) {
                 Ok(()) => {}
-                Err(error) if self.named.contains(&object.id) => return Err(error.into()),
+                Err(error) if self.direct_ids.contains(&object.id) => return Err(error.into()),
                 // Skip a function that fails to load if no expression calls it directly. It may have been collected
                 // only because its name occurs in another function's body.
                 Err(_) => {}

@@ -160,7 +160,7 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
 
 impl ForeignKeyRecord {
     /// Decodes the record for a table with `columns` columns. Fails with XX001 if the record is corrupt.
-    pub(crate) fn decoded(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
+    pub(crate) fn into_descriptor(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
         let corrupt = || SqlError::new(SqlState::DATA_CORRUPTED, "a foreign key's descriptor does not decode");
         let unknown = self.columns.iter().any(|at| *at as usize >= columns);
         if self.columns.is_empty() || self.columns.len() != self.referenced.len() || unknown {

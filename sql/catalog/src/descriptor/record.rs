@@ -17,7 +17,7 @@ use crate::{
         foreign_key::{Deferral, ForeignKeyRecord},
         relationships::{RelationshipsRecord, TableRelationships},
     },
-    envelope::corrupt,
+    envelope::corruption_error,
     error::{SqlError, SqlResult},
     sequence::{Options, Owner, Sequence, SequenceDescriptor},
     types::{ColumnType, PgType},
@@ -137,7 +137,7 @@ struct TableRecord {
 /// Decodes the fields that older FlareDB versions stored directly in a table's record. Current versions store them in
 /// the nested [`RelationshipsRecord`].
 #[derive(Clone, PartialEq, Message)]
-struct OlderRecord {
+struct LegacyTableRecord {
     #[prost(uint32, repeated, tag = "14")]
     referrers: Vec<u32>,
     #[prost(bool, tag = "16")]
@@ -161,7 +161,7 @@ struct ExpressionIndexRecord {
     #[prost(string, tag = "7")]
     definition: String,
     #[prost(enumeration = "IndexEntryKind", tag = "8")]
-    entries: i32,
+    entry_kind: i32,
     #[prost(bool, tag = "9")]
     building: bool,
     #[prost(bool, tag = "10")]
@@ -219,7 +219,7 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             keys: keys.iter().map(key).collect(),
             predicate,
             definition,
-            entries: entries.into(),
+            entry_kind: entries.into(),
             building: !public,
             only_pruned,
             exclusion: exclusion.map(|exclusion| ExclusionRecord {
@@ -241,28 +241,28 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             keys,
             predicate,
             definition,
-            entries,
+            entry_kind: entries,
             building,
             only_pruned,
             exclusion,
         } = record;
         let exclusion = exclusion.map(|ExclusionRecord { operators, deferral }| {
             let deferral = Deferral::numbered(deferral).filter(|_| operators.len() == keys.len());
-            let deferral =
-                deferral.ok_or_else(|| corrupt(format!("index {name} has an invalid exclusion constraint")))?;
+            let deferral = deferral
+                .ok_or_else(|| corruption_error(format!("index {name} has an invalid exclusion constraint")))?;
             SqlResult::Ok(crate::descriptor::Exclusion { operators, deferral })
         });
         let exclusion = exclusion.transpose()?;
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
             let pg_type = PgType::of_column(type_oid);
-            let pg_type = pg_type.ok_or_else(|| corrupt(format!("index {name} has type oid {type_oid}")))?;
+            let pg_type = pg_type.ok_or_else(|| corruption_error(format!("index {name} has type oid {type_oid}")))?;
             Ok(IndexExpression { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
         // Records written by older FlareDB versions lack the `entries` field. A unique index always stores entries, so
         // assume the kind `Values` for it.
         let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
-        let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
+        let entries = entries.map_err(|_| corruption_error(format!("index {name} has entries of no known kind")))?;
         Ok(ExpressionIndex {
             id,
             name,
@@ -324,7 +324,7 @@ struct IndexRecord {
 #[derive(Clone, Copy, PartialEq, Message)]
 struct IndexColumnRecord {
     #[prost(uint32, tag = "1")]
-    at: u32,
+    position: u32,
     #[prost(bool, tag = "2")]
     descending: bool,
     #[prost(bool, tag = "3")]
@@ -334,7 +334,7 @@ struct IndexColumnRecord {
 impl From<&IndexDescriptor> for IndexRecord {
     fn from(index: &IndexDescriptor) -> Self {
         let column = |column: &IndexColumn| IndexColumnRecord {
-            at: column.at as u32,
+            position: column.at as u32,
             descending: column.descending,
             nulls_first: column.nulls_first,
         };
@@ -357,20 +357,21 @@ impl From<&IndexDescriptor> for IndexRecord {
 
 fn hash_shards(stored: u32) -> SqlResult<u8> {
     let count = u8::try_from(stored).ok().filter(|count| *count <= crate::descriptor::MAX_HASH_SHARDS);
-    count.ok_or_else(|| corrupt(format!("an index has {stored} hash shards")))
+    count.ok_or_else(|| corruption_error(format!("an index has {stored} hash shards")))
 }
 
 impl TryFrom<IndexRecord> for IndexDescriptor {
     type Error = SqlError;
     fn try_from(index: IndexRecord) -> SqlResult<Self> {
         let column = |column: IndexColumnRecord| IndexColumn {
-            at: column.at as usize,
+            at: column.position as usize,
             descending: column.descending,
             nulls_first: column.nulls_first,
         };
         let deferral = Deferral::numbered(index.deferral);
         Ok(IndexDescriptor {
-            deferral: deferral.ok_or_else(|| corrupt(format!("index {} is checked at an unknown time", index.name)))?,
+            deferral: deferral
+                .ok_or_else(|| corruption_error(format!("index {} is checked at an unknown time", index.name)))?,
             id: index.id,
             name: index.name,
             columns: index.columns.into_iter().map(column).collect(),
@@ -469,7 +470,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     let record: SequenceRecord = record_of(bytes)?;
     let pg_type = PgType::from_oid(record.type_oid).filter(|pg_type| pg_type.is_integer());
     if record.increment == 0 || record.cache < 1 || record.min > record.max {
-        return Err(corrupt(format!("sequence {} can have no values", record.name)));
+        return Err(corruption_error(format!("sequence {} can have no values", record.name)));
     }
     Ok(Arc::new(SequenceDescriptor {
         id: record.id,
@@ -478,7 +479,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
         schema: record.schema,
         name: record.name,
         version: record.version,
-        pg_type: pg_type.ok_or_else(|| corrupt(format!("a sequence has type oid {}", record.type_oid)))?,
+        pg_type: pg_type.ok_or_else(|| corruption_error(format!("a sequence has type oid {}", record.type_oid)))?,
         options: Options {
             start: record.start,
             increment: record.increment,
@@ -498,7 +499,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = TableRelationships::from(record.family.unwrap_or_default());
-    let older = record_of::<OlderRecord>(bytes)?;
+    let older = record_of::<LegacyTableRecord>(bytes)?;
     family.remove_annotations(AnnotationKind::CollatorVersion, |version| version == KEY_VERSION);
     family.row_security |= older.row_security;
     if family.referrers.is_empty() {
@@ -506,7 +507,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     }
     let column = |column: ColumnRecord| {
         let pg_type = PgType::of_column(column.type_oid)
-            .ok_or_else(|| corrupt(format!("column {} has type oid {}", column.name, column.type_oid)))?;
+            .ok_or_else(|| corruption_error(format!("column {} has type oid {}", column.name, column.type_oid)))?;
         Ok(ColumnDescriptor {
             id: column.id,
             name: column.name,
@@ -529,15 +530,15 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let columns: Vec<ColumnDescriptor> = record.columns.into_iter().map(column).collect::<SqlResult<_>>()?;
     let key: Vec<usize> = record.key.into_iter().map(|at| at as usize).collect();
     if key.is_empty() || key.iter().any(|at| *at >= columns.len()) {
-        return Err(corrupt("its key names no column"));
+        return Err(corruption_error("its key names no column"));
     }
     let indexes = record.indexes.into_iter().map(IndexDescriptor::try_from).collect::<SqlResult<Vec<_>>>()?;
     let unknown = |index: &IndexDescriptor| index.positions().any(|at| at >= columns.len());
     if indexes.iter().any(|index| index.columns.is_empty() || unknown(index)) {
-        return Err(corrupt("an index names no column"));
+        return Err(corruption_error("an index names no column"));
     }
     let foreign_keys =
-        record.foreign_keys.into_iter().map(|key| key.decoded(columns.len())).collect::<SqlResult<_>>()?;
+        record.foreign_keys.into_iter().map(|key| key.into_descriptor(columns.len())).collect::<SqlResult<_>>()?;
     let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
     Ok(Arc::new(TableDescriptor {
         id: record.id,

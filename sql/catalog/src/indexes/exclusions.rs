@@ -13,13 +13,13 @@ use crate::{
 };
 
 /// Returns the table's exclusion constraint with this oid, and its index.
-pub(crate) fn with_oid(table: &TableDescriptor, oid: u32) -> Option<(&ExpressionIndex, &Exclusion)> {
+pub(crate) fn find_by_oid(table: &TableDescriptor, oid: u32) -> Option<(&ExpressionIndex, &Exclusion)> {
     table.exclusions().find(|(index, _)| oids::exclusion_constraint(index) == oid)
 }
 
 /// Returns the constraint's definition, as `pg_get_constraintdef` shows it.
 pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32, pretty: bool) -> Option<Datum> {
-    let (index, exclusion) = with_oid(table, oid)?;
+    let (index, exclusion) = find_by_oid(table, oid)?;
     // The operators of an extension's type are in the schema of that type.
     let operator = |(key, name): (&IndexExpression, &String)| {
         let base = Some(key.column_type.pg_type.below_domains().oid())
@@ -45,7 +45,7 @@ pub fn column_numbers(table: &TableDescriptor, index: &ExpressionIndex) -> Datum
 
 /// Returns `pg_constraint.conexclop` for the constraint with this oid: NULL unless it is an exclusion constraint.
 pub fn operators(table: &TableDescriptor, oid: u32) -> Datum {
-    let Some((index, exclusion)) = with_oid(table, oid) else { return Datum::Null };
+    let Some((index, exclusion)) = find_by_oid(table, oid) else { return Datum::Null };
     array(index.keys.iter().zip(&exclusion.operators).map(|(key, name)| {
         pg::exclusion::Operator::find(name, key.column_type.pg_type.oid()).map_or(0, pg::exclusion::Operator::oid)
     }))

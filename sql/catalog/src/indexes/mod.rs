@@ -124,14 +124,14 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
     let primary = table.primary_key.iter().map(|name| {
         let columns = table.key.iter().map(|at| column(table, *at, Some(KeyClauses::default())));
         let included = table.key_included().into_iter().map(|at| column(table, at, None));
-        primary(oids::primary_index(table), name, columns.chain(included).collect())
+        primary_key_index(oids::primary_index(table), name, columns.chain(included).collect())
     });
     primary
-        .chain(table.indexes.iter().map(|index| column_index(table, index)))
-        .chain(table.expression_indexes.iter().map(|index| on_expressions(table, index)))
+        .chain(table.indexes.iter().map(|index| from_column_index(table, index)))
+        .chain(table.expression_indexes.iter().map(|index| from_expression_index(table, index)))
 }
 
-fn primary(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
+fn primary_key_index(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
     let (primary, unique, nulls_distinct, immediate) = (true, true, true, true);
     Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
 }
@@ -141,7 +141,7 @@ fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column
     Column { name: own_column.name.clone(), number: own_column.id, column_type: own_column.column_type, key }
 }
 
-fn column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
+fn from_column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
     let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let keys = index.columns.iter().map(|key| {
         let class = classes.next().filter(|name| !name.is_empty());
@@ -155,11 +155,11 @@ fn column_index<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Inde
         unique: index.unique,
         nulls_distinct: index.nulls_distinct,
         immediate: !index.is_deferrable(),
-        ..primary(oids::of(index.id), &index.name, columns)
+        ..primary_key_index(oids::of(index.id), &index.name, columns)
     }
 }
 
-fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> Index<'a> {
+fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> Index<'a> {
     let key = |(key, clauses): (&IndexExpression, KeyClauses)| {
         if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
             return column(table, at, Some(clauses));
@@ -182,7 +182,7 @@ fn on_expressions<'a>(table: &TableDescriptor, index: &'a ExpressionIndex) -> In
         nulls_distinct: index.nulls_distinct,
         on_expressions: Some(index),
         immediate: index.exclusion.as_ref().is_none_or(|exclusion| exclusion.deferral == pg::ddl::Deferral::Never),
-        ..primary(oids::of(index.id), &index.name, columns)
+        ..primary_key_index(oids::of(index.id), &index.name, columns)
     }
 }
 
@@ -237,7 +237,7 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
     };
     let written = |form: fn(&ShownExpression) -> &str| {
         let keys = keys.iter().map(|(_, deparsed)| deparsed.as_ref());
-        with_shown(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
+        with_deparsed_keys(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
     };
     let expressions = Vec::from_iter(keys.iter().filter_map(|(_, deparsed)| deparsed.as_ref()));
     let list = |form: fn(&ShownExpression) -> &str| {
@@ -256,7 +256,7 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
 
 /// Returns a CREATE INDEX statement in which the key expressions and the predicate are replaced by one `form` of their
 /// deparsed texts. `keys` has `None` for a plain column. Returns `None` if the statement does not parse.
-fn with_shown<'a>(
+fn with_deparsed_keys<'a>(
     statement: &str,
     keys: impl Iterator<Item = Option<&'a ShownExpression>>,
     predicate: Option<&ShownExpression>,

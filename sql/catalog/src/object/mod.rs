@@ -14,7 +14,7 @@ use prost::Message;
 
 use self::properties::{EventTrigger, Properties, Publication, PublishedTable};
 use crate::{
-    envelope::{corrupt, record_of, versioned},
+    envelope::{corruption_error, record_of, versioned},
     error::SqlResult,
     name::PUBLIC_SCHEMA,
 };
@@ -236,7 +236,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let kind = KINDS.get(record.kind as usize).copied();
     Ok(Arc::new(ObjectDescriptor {
         id: record.id,
-        kind: kind.ok_or_else(|| corrupt(format!("object {} is of no known kind", record.name)))?,
+        kind: kind.ok_or_else(|| corruption_error(format!("object {} is of no known kind", record.name)))?,
         schema: record.schema,
         name: record.name,
         version: record.version,

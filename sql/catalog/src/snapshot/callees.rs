@@ -22,7 +22,7 @@ impl ReferencedRoutines {
             objects: with_callees(referenced_ids.iter().filter_map(|id| catalog.object(*id)), catalog),
             sequences: referenced_ids.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
             relations: referenced_ids.iter().filter_map(relation).collect(),
-            named: referenced_ids,
+            direct_ids: referenced_ids,
             has_session_expression: false,
         }
     }
@@ -31,7 +31,7 @@ impl ReferencedRoutines {
     pub fn of_object(object: &Object, catalog: &CatalogSnapshot) -> Self {
         let candidates = catalog.candidates_in(&words(&object.statements.join(" ")));
         ReferencedRoutines {
-            named: object.objects.iter().copied().collect(),
+            direct_ids: object.objects.iter().copied().collect(),
             objects: with_callees(
                 candidates.iter().chain(&object.objects).filter_map(|id| catalog.object(*id)),
                 catalog,
@@ -53,7 +53,7 @@ impl ReferencedRoutines {
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
         callable.relations.retain(|(oid, ..)| *oid != oids::oid_of(table.id));
-        if callable.named.contains(&table.id) {
+        if callable.direct_ids.contains(&table.id) {
             callable.relations.push((oids::oid_of(table.id), table.schema.clone(), table.name.clone()));
         }
         callable
@@ -62,7 +62,7 @@ impl ReferencedRoutines {
     /// Adds the sequences that `text` may look up by name at run time, as `nextval('s'::text)` does.
     pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
         let words = words(text);
-        let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.named.contains(id));
+        let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.direct_ids.contains(id));
         let late = late.filter_map(|id| catalog.sequence(id)).filter(|sequence| words.contains(&sequence.name));
         let is_reachable = |sequence: &&Sequence| {
             words.contains(&sequence.schema)
@@ -77,12 +77,12 @@ impl ReferencedRoutines {
 /// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
-    objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
+    objects.filter(|object| is_callable(object)).for_each(|object| found.visit_object(object));
     // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
     // the list, because a string body is parsed only when it runs.
     let mut next = 0;
     while let Some(caller) = found.ordered.get(next).cloned() {
-        caller.statements.iter().for_each(|text| found.text(text));
+        caller.statements.iter().for_each(|text| found.visit_text(text));
         next += 1;
     }
     found.ordered
@@ -95,27 +95,27 @@ struct CalleeCollector<'a> {
 }
 
 impl CalleeCollector<'_> {
-    fn text(&mut self, text: &str) {
+    fn visit_text(&mut self, text: &str) {
         let (catalog, words) = (self.catalog, words(text));
         let candidates = catalog.candidates_in(&words).into_iter().filter_map(|id| catalog.object(id));
-        candidates.filter(|object| may_call(text, &words, object)).for_each(|object| self.object(object));
+        candidates.filter(|object| may_call(text, &words, object)).for_each(|object| self.visit_object(object));
     }
 
-    fn object(&mut self, object: &Object) {
+    fn visit_object(&mut self, object: &Object) {
         if self.visited.contains(&object.id) {
             return;
         }
         self.visited.push(object.id);
         let catalog = self.catalog;
         let needed = object.objects.iter().filter_map(|id| catalog.object(*id));
-        needed.filter(|needed| is_called(needed)).for_each(|needed| self.object(needed));
+        needed.filter(|needed| is_callable(needed)).for_each(|needed| self.visit_object(needed));
         self.ordered.push(object.clone());
     }
 }
 
 /// Returns true for a function, an operator, a user-defined operator class or family, or a text search configuration or
 /// dictionary.
-pub(crate) fn is_called(object: &Object) -> bool {
+pub(crate) fn is_callable(object: &Object) -> bool {
     if object.kind.is_text_search() || (object.kind.is_class_or_family() && object.extension.is_none()) {
         return true;
     }
@@ -126,7 +126,7 @@ pub(crate) fn is_called(object: &Object) -> bool {
 /// [`words`] for `text`.
 pub(crate) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
     let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
-    is_called(object) && iter::once(&object.name).chain(&object.others).any(is_named)
+    is_callable(object) && iter::once(&object.name).chain(&object.others).any(is_named)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Directory {
     }
 
     /// Returns the ids stored under a key, in ascending order.
-    pub(crate) fn ids_under(&self, heading: DirectoryKey) -> impl Iterator<Item = u32> {
+    pub(crate) fn ids_for_key(&self, heading: DirectoryKey) -> impl Iterator<Item = u32> {
         self.0.get(&heading).into_iter().flat_map(SharedMap::keys).copied()
     }
 }

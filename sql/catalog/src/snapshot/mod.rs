@@ -30,7 +30,7 @@ use crate::{
     },
     sequence::Sequence,
     shared_map::SharedMap,
-    snapshot::callees::{is_called, may_call},
+    snapshot::callees::{is_callable, may_call},
     table_locks::{Mode, Modes},
     types::text::MAX_NAME_BYTES,
 };
@@ -166,7 +166,7 @@ pub struct CatalogSnapshot {
     role_names: RoleNames,
     protections: Arc<Protections>,
     /// The session's database, search path and user.
-    searched: SearchPathAndRole,
+    name_context: SearchPathAndRole,
     /// The timestamp at which this SQL node first loaded the catalog. It has observed every catalog change since then.
     known_from: Timestamp,
     /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
@@ -186,9 +186,10 @@ impl CatalogSnapshot {
         snapshot
     }
     /// Copies the cluster-wide parts, such as the version, roles and privileges, from the catalog of all databases.
-    pub(crate) fn share_with(&mut self, all: &CatalogSnapshot) {
-        let CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, .. } = std::mem::take(self);
-        *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, ..all.clone() };
+    pub(crate) fn copy_cluster_state(&mut self, all: &CatalogSnapshot) {
+        let CatalogSnapshot { tables, by_id, sequences, objects, directory, name_context: searched, .. } =
+            std::mem::take(self);
+        *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, name_context: searched, ..all.clone() };
     }
 
     /// Returns an upper bound for the ids of all tables, sequences and objects.
@@ -204,7 +205,7 @@ impl CatalogSnapshot {
     /// Returns the ids of all tables, sequences and objects that may have this name. The name of an index or a foreign
     /// key yields its table.
     pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
-        self.directory.ids_under(DirectoryKey::name(name))
+        self.directory.ids_for_key(DirectoryKey::name(name))
     }
 
     /// Returns the ids of all tables, sequences and objects whose name may occur in an SQL text with these
@@ -215,12 +216,12 @@ impl CatalogSnapshot {
 
     /// Returns the objects of one kind, ordered by id.
     pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
-        self.directory.ids_under(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
+        self.directory.ids_for_key(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
     }
 
     /// Returns the objects that depend on, or are part of, the table, sequence or object `id`, ordered by id.
     pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
-        self.directory.ids_under(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
+        self.directory.ids_for_key(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
     }
 
     /// Returns the ids of all objects with the same kind, schema and name as `object`, such as a function's overloads.
@@ -232,7 +233,7 @@ impl CatalogSnapshot {
         self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
     }
 
-    fn file(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
+    fn add_to_directory(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         self.highest_id = self.highest_id.max(id);
         self.directory.add(id, headings);
     }
@@ -248,15 +249,15 @@ impl CatalogSnapshot {
     }
     /// Returns the context in which unqualified names are resolved.
     pub fn searched(&self) -> &SearchPathAndRole {
-        &self.searched
+        &self.name_context
     }
     /// Returns a copy of this catalog that resolves names with the search path and user in `searched`.
     pub fn seen_from(&self, searched: SearchPathAndRole) -> Self {
-        CatalogSnapshot { searched, ..self.clone() }
+        CatalogSnapshot { name_context: searched, ..self.clone() }
     }
     /// Sets the context in which unqualified names are resolved.
     pub fn search(&mut self, searched: SearchPathAndRole) {
-        self.searched = searched;
+        self.name_context = searched;
     }
     /// Returns the schema in which to create a new relation. Fails with 3F000 if the schema does not exist, and with
     /// 42501 for a system schema.
@@ -267,19 +268,19 @@ impl CatalogSnapshot {
             SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}"))
         };
         match name.schema.as_deref() {
-            None | Some("pg_temp") if temporary => Ok(self.searched.temporary.to_string()),
-            None if self.searched.begins_with_temporary => Ok(self.searched.temporary.to_string()),
-            Some(explicit_schema) if explicit_schema == &*self.searched.temporary => Ok(explicit_schema.to_owned()),
+            None | Some("pg_temp") if temporary => Ok(self.name_context.temporary.to_string()),
+            None if self.name_context.begins_with_temporary => Ok(self.name_context.temporary.to_string()),
+            Some(explicit_schema) if explicit_schema == &*self.name_context.temporary => Ok(explicit_schema.to_owned()),
             Some(_) if temporary => Err(SqlError::new(
                 SqlState::INVALID_TABLE_DEFINITION,
                 "cannot create temporary relation in non-temporary schema",
             )),
-            None => match self.searched.path.first() {
+            None => match self.name_context.path.first() {
                 Some(first) if first == crate::name::INFORMATION_SCHEMA => Err(denied(first)),
                 Some(first) => Ok(first.clone()),
                 None => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")),
             },
-            Some("pg_temp") => Ok(self.searched.temporary.to_string()),
+            Some("pg_temp") => Ok(self.name_context.temporary.to_string()),
             Some(system @ ("pg_catalog" | "pg_toast")) => {
                 let message = format!("permission denied to create \"{system}.{}\"", name.name);
                 Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
@@ -298,12 +299,12 @@ impl CatalogSnapshot {
     /// name. Returns `None` if the name means a system table.
     pub fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
         match schema {
-            Some(schema) => Some(self.searched.meant(schema)),
+            Some(schema) => Some(self.name_context.meant(schema)),
             None if name.starts_with("pg_") && pg::relations::named(crate::name::PG_CATALOG, name).is_some() => {
-                let before = self.searched.path[..self.searched.builtins_at].iter();
+                let before = self.name_context.path[..self.name_context.builtins_at].iter();
                 before.map(String::as_str).find(|schema| self.has_relation(schema, name))
             }
-            None => self.searched.schemas().find(|schema| {
+            None => self.name_context.schemas().find(|schema| {
                 self.has_relation(schema, name)
                     || (*schema == crate::name::INFORMATION_SCHEMA && pg::relations::named(schema, name).is_some())
             }),
@@ -324,7 +325,7 @@ impl CatalogSnapshot {
     /// Returns the table that has this oid, or whose index or constraint has it.
     pub fn table_with(&self, oid: u32) -> Option<&Table> {
         let id = pg::oids::table_of(oid)?;
-        self.by_id(id).or_else(|| self.by_id(self.directory.ids_under(DirectoryKey::Member(id)).next()?))
+        self.by_id(id).or_else(|| self.by_id(self.directory.ids_for_key(DirectoryKey::Member(id)).next()?))
     }
 
     /// Returns all tables, ordered by schema and name.
@@ -339,13 +340,13 @@ impl CatalogSnapshot {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
-        self.file(table.id, DirectoryKey::of_table(&table));
+        self.add_to_directory(table.id, DirectoryKey::of_table(&table));
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
     /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions use object `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
-        let naming = self.directory.ids_under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
+        let naming = self.directory.ids_for_key(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
         Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
     }
@@ -377,7 +378,7 @@ impl CatalogSnapshot {
     /// The policies of the table with this id.
     pub fn policies_of(&self, table: u32) -> &[Policy] {
         self.protections
-            .get(&(self.searched.database, pg::oids::oid_of(table)))
+            .get(&(self.name_context.database, pg::oids::oid_of(table)))
             .map_or(&[], |protection| &protection.policies)
     }
     /// Returns the table that has an index with this name. Searches the search path if `schema` is `None`.
@@ -388,8 +389,8 @@ impl CatalogSnapshot {
                 .find(|table| table.schema == schema && table.has_index(name))
         };
         match schema {
-            Some(schema) => inside(self.searched.meant(schema)),
-            None => self.searched.schemas().find_map(inside),
+            Some(schema) => inside(self.name_context.meant(schema)),
+            None => self.name_context.schemas().find_map(inside),
         }
     }
     /// Looks up a sequence by its id.
@@ -408,7 +409,7 @@ impl CatalogSnapshot {
             return Ok(found);
         }
         let is_taken = |schema: &str| self.has_relation(schema, name);
-        if schema.map_or_else(|| self.searched.schemas().any(is_taken), is_taken) {
+        if schema.map_or_else(|| self.name_context.schemas().any(is_taken), is_taken) {
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
         }
         Err(SqlError::undefined_table(&schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))))
@@ -420,7 +421,7 @@ impl CatalogSnapshot {
     /// Adds or replaces a sequence.
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
-        self.file(sequence.id, [DirectoryKey::name(&sequence.name)]);
+        self.add_to_directory(sequence.id, [DirectoryKey::name(&sequence.name)]);
         self.sequences.insert(sequence.id, Arc::clone(&sequence));
         self.refresh_tables_naming(sequence.id);
     }
@@ -441,15 +442,15 @@ impl CatalogSnapshot {
         if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
             self.directory.remove(old.id, DirectoryKey::of_object(&old));
         }
-        self.file(object.id, DirectoryKey::of_object(&object));
-        self.call_anew(&object);
+        self.add_to_directory(object.id, DirectoryKey::of_object(&object));
+        self.refresh_tables_calling(&object);
     }
 
     /// Removes an object.
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
         self.directory.remove(id, DirectoryKey::of_object(&object));
-        self.call_anew(&object);
+        self.refresh_tables_calling(&object);
         Some(object)
     }
     /// Returns the user-defined functions and operators that `expressions` may call.
@@ -465,12 +466,12 @@ impl CatalogSnapshot {
     }
     /// Recomputes the cached list of referenced functions (`callable`) of each table whose expressions may call the
     /// function `changed`, directly or indirectly.
-    fn call_anew(&mut self, changed: &Object) {
+    fn refresh_tables_calling(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
         if changed.kind == ObjectKind::Collation {
             Vec::from_iter(self.tables.values().cloned()).into_iter().for_each(|table| self.put(table));
         }
-        if !is_called(changed) {
+        if !is_callable(changed) {
             return;
         }
         let speaking = |table: &&Table| {
@@ -486,10 +487,10 @@ impl CatalogSnapshot {
     /// `functions`, or an operator named in `operators`. A better match of the argument types wins from any schema. An
     /// extension's operators take its own types, so they count only before `pg_catalog`.
     pub fn hides_builtins(&self, functions: &[&str], operators: &[&str]) -> bool {
-        self.searched.path.iter().enumerate().any(|(at, schema)| {
+        self.name_context.path.iter().enumerate().any(|(at, schema)| {
             let competes = |operator: &Object| {
                 let mut names = std::iter::once(&operator.name).chain(&operator.others);
-                at < self.searched.builtins_at
+                at < self.name_context.builtins_at
                     || (operator.extension.is_none() && names.any(|name| operators.contains(&name.as_str())))
             };
             functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
@@ -619,7 +620,7 @@ impl CatalogSnapshot {
         let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken_names.contains(name);
         let name = |number: usize| {
             let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
-            object_name(parts, &suffix)
+            make_object_name(parts, &suffix)
         };
         (0..).map(name).find(free).expect("numbers do not end")
     }
@@ -638,7 +639,12 @@ impl CatalogSnapshot {
     ///
     /// `touched` lists the ids of all tables that may differ. The history determines the earliest timestamp at which a
     /// rewritten table or a new index can be read.
-    pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
+    pub(crate) fn record_changes_since(
+        &mut self,
+        older: &CatalogSnapshot,
+        touched: Vec<u32>,
+        ts: Timestamp,
+    ) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
         (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
         let mut changed = Vec::new();
@@ -763,7 +769,7 @@ impl Change {
 }
 
 /// Joins two names and a label, truncating the longer name until the result fits in `MAX_NAME_BYTES`.
-fn object_name(parts: [&str; 2], label: &str) -> String {
+fn make_object_name(parts: [&str; 2], label: &str) -> String {
     let [mut first, mut second] = parts;
     let separators = usize::from(!second.is_empty()) + 1;
     while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {
@@ -798,7 +804,7 @@ mod tests {
         };
         let follow = |version, older: &CatalogSnapshot, tables: Vec<Table>, at: u64| {
             let mut catalog = CatalogSnapshot::new(version, tables);
-            catalog.succeed(older, vec![1, 2, 3], Timestamp(at));
+            catalog.record_changes_since(older, vec![1, 2, 3], Timestamp(at));
             catalog
         };
         let first = follow(1, &CatalogSnapshot::default(), vec![table(1, 1), table(2, 1)], 100);

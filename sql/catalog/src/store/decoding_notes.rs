@@ -134,7 +134,7 @@ struct NoteRecord {
 }
 
 impl NoteRecord {
-    fn of(stored: &Bytes) -> SqlResult<Self> {
+    fn from_bytes(stored: &Bytes) -> SqlResult<Self> {
         let body = (stored.first() == Some(&VERSION)).then(|| stored.slice(1..));
         body.and_then(|body| NoteRecord::decode(body).ok()).ok_or_else(|| corrupt("a decoding note"))
     }
@@ -160,7 +160,7 @@ impl Note {
 
     /// Decodes a stored note. Fails with XX001 if it is corrupt or has another format version.
     pub fn decode(stored: &Bytes) -> SqlResult<Self> {
-        Ok(match NoteRecord::of(stored)? {
+        Ok(match NoteRecord::from_bytes(stored)? {
             NoteRecord { rows, .. } if !rows.is_empty() => Note::Rows(rows),
             NoteRecord { unpublished, .. } if !unpublished.is_empty() => Note::Unpublished(unpublished),
             NoteRecord { truncation: Some(truncation), .. } => Note::Truncate(truncation),
@@ -176,12 +176,12 @@ impl Note {
 
 /// Returns the writes of a stored [`Note::Rows`], and `None` for another note. Fails as [`Note::decode`] does.
 pub fn rows_in(stored: &Bytes) -> SqlResult<Option<Vec<RowWrite>>> {
-    Ok(Some(NoteRecord::of(stored)?.rows).filter(|rows| !rows.is_empty()))
+    Ok(Some(NoteRecord::from_bytes(stored)?.rows).filter(|rows| !rows.is_empty()))
 }
 
 /// Returns the storage ids of a stored [`Note::Unpublished`], and none for another note. Fails as [`Note::decode`] does.
 pub fn unpublished_in(stored: &Bytes) -> SqlResult<Vec<u32>> {
-    Ok(NoteRecord::of(stored)?.unpublished)
+    Ok(NoteRecord::from_bytes(stored)?.unpublished)
 }
 
 /// Returns the key range of the notes of the database with this id.

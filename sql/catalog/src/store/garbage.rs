@@ -41,7 +41,7 @@ impl Garbage {
         }
     }
 
-    fn note(self) -> Bytes {
+    fn record_key(self) -> Bytes {
         match self {
             Garbage::Storage(storage_id) => id_key(GARBAGE, storage_id),
             Garbage::Index(storage_id, index) => {
@@ -82,11 +82,11 @@ pub struct GarbageRecord {
     pub owner: u64,
 }
 
-fn put_note(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
-    Ok(txn.put(garbage.note(), owner.to_be_bytes().to_vec())?)
+fn put_record(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
+    Ok(txn.put(garbage.record_key(), owner.to_be_bytes().to_vec())?)
 }
 
-fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
+fn garbage_from_changes(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
@@ -94,20 +94,20 @@ fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
 /// Returns the keys under which [`put`] records the pending deletions for `changes`. The caller must lock these keys
 /// first, because [`note`] and [`forget`] write them from other transactions.
 pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
-    left_by(changes).map(Garbage::note)
+    garbage_from_changes(changes).map(Garbage::record_key)
 }
 
 /// Records in `txn` that the data of the tables and indexes dropped by `changes` has to be deleted. `owner` is the id
 /// of the SQL node that will delete it.
 pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
-    left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
+    garbage_from_changes(changes).try_for_each(|garbage| put_record(txn, owner, garbage))
 }
 
 /// Records a pending deletion for a new table or index, so that its data is cleaned up if the build fails. The build
 /// needs this because it writes outside a transaction. After a successful build, call [`forget`].
 pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
     let txn = client.begin().await?;
-    put_note(&txn, owner, filled)?;
+    put_record(&txn, owner, filled)?;
     commit(&txn).await?;
     Ok(())
 }
@@ -116,7 +116,7 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
 /// catalog, so that their data is kept.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
-    published.iter().try_for_each(|published| txn.delete(published.note()))?;
+    published.iter().try_for_each(|published| txn.delete(published.record_key()))?;
     commit(&txn).await?;
     Ok(())
 }
@@ -153,7 +153,7 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
 /// waits until the last commit in the ranges is `kv::COMMIT_MEMORY` old, and resolves those locks.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
-    while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
+    while let Err(error) = job.batch(async { delete_records(&client.begin().await?, batch).await }).await {
         job.retry_after(error).await;
     }
     job.succeed();
@@ -173,9 +173,9 @@ async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
 }
 
 /// Deletes the records of the pending deletions in `batch`, and the statistics of their tables. Then commits `txn`.
-async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
+async fn delete_records(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     for garbage in batch {
-        txn.delete(garbage.note())?;
+        txn.delete(garbage.record_key())?;
         if let Garbage::Storage(storage_id) = *garbage {
             for index in [crate::store::SUMMARIES, crate::store::SAMPLES, crate::store::COLUMN_STATISTICS] {
                 txn.delete(crate::store::statistics_key(index, storage_id))?;
@@ -193,7 +193,7 @@ pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlRes
     let catalog = load(&seen).await?;
     for note in notes(&seen).await?.into_iter().filter(|note| dead_gateways.contains(&note.owner)) {
         let txn = client.begin().await?;
-        let key = note.garbage.note();
+        let key = note.garbage.record_key();
         // Lock the record of this pending deletion, and skip it if another SQL node is already deleting the data.
         let lock = RowLock {
             mode: RowLockMode::Update,
@@ -208,7 +208,7 @@ pub async fn take_over(client: &Client, dead_gateways: &BTreeSet<u64>) -> SqlRes
         } else if exists {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
             let job = delete_keys(client, &[note.garbage]).await;
-            job.end(delete_notes(&txn, &[note.garbage]).await)?;
+            job.end(delete_records(&txn, &[note.garbage]).await)?;
         } else {
             txn.rollback();
         }

@@ -21,9 +21,9 @@ pub struct IdAllocator(Mutex<ReservedIds>);
 
 #[derive(Default)]
 struct ReservedIds {
-    left: Range<u32>,
+    remaining: Range<u32>,
     /// The number of ids that this SQL node has used in a row, with no other node allocating ids in between.
-    used: u32,
+    consecutive_used: u32,
 }
 
 impl IdAllocator {
@@ -32,20 +32,23 @@ impl IdAllocator {
         loop {
             let refill_count = {
                 let mut reserve = self.0.lock();
-                let first = reserve.left.start;
-                if first > highest && reserve.left.len() >= count as usize {
-                    *reserve = ReservedIds { left: first + count..reserve.left.end, used: reserve.used + count };
+                let first = reserve.remaining.start;
+                if first > highest && reserve.remaining.len() >= count as usize {
+                    *reserve = ReservedIds {
+                        remaining: first + count..reserve.remaining.end,
+                        consecutive_used: reserve.consecutive_used + count,
+                    };
                     return Ok(first);
                 }
-                count + (reserve.used / AHEAD_DIVISOR).min(MAX_AHEAD)
+                count + (reserve.consecutive_used / AHEAD_DIVISOR).min(MAX_AHEAD)
             };
             let first = store::allocate_ids(client, refill_count).await?;
             let mut reserve = self.0.lock();
-            if reserve.left.end != first || reserve.left.start <= highest {
-                *reserve = ReservedIds { left: first + count..first + refill_count, used: 0 };
+            if reserve.remaining.end != first || reserve.remaining.start <= highest {
+                *reserve = ReservedIds { remaining: first + count..first + refill_count, consecutive_used: 0 };
                 return Ok(first);
             }
-            reserve.left.end += refill_count;
+            reserve.remaining.end += refill_count;
         }
     }
 }

@@ -46,7 +46,7 @@ struct Entry {
     #[prost(uint64, tag = "1")]
     version: u64,
     #[prost(message, repeated, tag = "2")]
-    written: Vec<RecordWrite>,
+    writes: Vec<RecordWrite>,
 }
 
 impl RecordWrite {
@@ -87,7 +87,7 @@ pub fn catalog_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> SqlRe
 }
 
 /// Returns the key under which the journal of catalog changes stores the entry for a catalog version.
-pub(crate) fn slot(version: u64) -> Bytes {
+pub(crate) fn entry_key(version: u64) -> Bytes {
     id_key(JOURNAL, (version % SLOTS) as u32)
 }
 
@@ -115,12 +115,12 @@ pub(crate) fn write(txn: &Txn, version: u64, written: Vec<RecordWrite>) -> SqlRe
             None => txn.delete(key)?,
         }
     }
-    let entry = Entry { version, written };
+    let entry = Entry { version, writes: written };
     if entry.encoded_len() > MAX_ENTRY_BYTES {
         return Ok(version.into());
     }
     let entry = record::versioned(&entry);
-    txn.put(slot(version), entry.clone())?;
+    txn.put(entry_key(version), entry.clone())?;
     Ok(Version { number: version, entry })
 }
 
@@ -136,19 +136,19 @@ pub(crate) struct Update {
 impl Update {
     /// Reads the update from version `known_version` to the version that `txn` sees. Version 0 is the empty catalog.
     pub(crate) async fn read(txn: &Txn, known_version: u64) -> SqlResult<Self> {
-        let mut entries = txn.get_many(&[store::version_key(), slot(known_version + 1)]).await?;
-        let version = store::version_of(entries.remove(0))?;
+        let mut entries = txn.get_many(&[store::version_key(), entry_key(known_version + 1)]).await?;
+        let version = store::decode_version(entries.remove(0))?;
         if known_version == 0 || version > known_version + SLOTS {
-            return Self::whole(txn, version).await;
+            return Self::read_full_catalog(txn, version).await;
         }
         if version > known_version + 1 {
-            entries.extend(txn.get_many(&Vec::from_iter((known_version + 2..=version).map(slot))).await?);
+            entries.extend(txn.get_many(&Vec::from_iter((known_version + 2..=version).map(entry_key))).await?);
         }
         let mut written = Vec::new();
         for (entry_version, bytes) in (known_version + 1..=version).zip(entries) {
             match bytes.map(|bytes| record::record_of::<Entry>(&bytes)).transpose()? {
-                Some(entry) if entry.version == entry_version => written.extend(entry.written),
-                _ => return Self::whole(txn, version).await,
+                Some(entry) if entry.version == entry_version => written.extend(entry.writes),
+                _ => return Self::read_full_catalog(txn, version).await,
             }
         }
         let records = written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
@@ -156,13 +156,13 @@ impl Update {
     }
 
     /// Decodes a journal entry into the update from the previous version to the entry's version.
-    pub(crate) fn of_entry(entry: &[u8]) -> SqlResult<Self> {
+    pub(crate) fn from_entry(entry: &[u8]) -> SqlResult<Self> {
         let entry = record::record_of::<Entry>(entry)?;
-        let records = entry.written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
+        let records = entry.writes.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
         Ok(Update { version: entry.version, records, is_whole: false })
     }
 
-    async fn whole(txn: &Txn, version: u64) -> SqlResult<Self> {
+    async fn read_full_catalog(txn: &Txn, version: u64) -> SqlResult<Self> {
         let mut records = Vec::new();
         for table in RECORD_TABLES {
             let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
@@ -176,7 +176,7 @@ impl Update {
     }
 
     /// The catalog of all databases after the update.
-    pub(crate) fn applied_to(&self, known_catalog: &CatalogSnapshot) -> CatalogSnapshot {
+    pub(crate) fn apply_to(&self, known_catalog: &CatalogSnapshot) -> CatalogSnapshot {
         let mut catalog = if self.is_whole { CatalogSnapshot::default() } else { known_catalog.clone() };
         catalog.version = self.version;
         self.records.iter().for_each(|record| catalog.apply(record.clone()));
@@ -185,7 +185,7 @@ impl Update {
 
     /// Returns the ids of the tables that this update may create, change or drop when it is applied to the catalog
     /// `catalog`.
-    pub(crate) fn touched(&self, catalog: &CatalogSnapshot) -> Vec<u32> {
+    pub(crate) fn affected_tables(&self, catalog: &CatalogSnapshot) -> Vec<u32> {
         let ids = self.records.iter().filter_map(|record| match record {
             Record::Table(table) => Some(table.id),
             Record::Dropped(id) => Some(*id),

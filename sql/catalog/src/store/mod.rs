@@ -234,7 +234,7 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 /// Returns the catalog that `txn` sees. Starts from `catalog`, an older catalog of all databases, and applies the
 /// changes made since then.
 pub async fn catch_up(txn: &Txn, catalog: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
-    Ok(Update::read(txn, catalog.version).await?.applied_to(catalog))
+    Ok(Update::read(txn, catalog.version).await?.apply_to(catalog))
 }
 
 /// Loads the catalog at a historical timestamp. It is empty if the cluster had no catalog yet.
@@ -247,14 +247,14 @@ pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
 
 /// The catalog's version.
 pub async fn version(txn: &Txn) -> SqlResult<u64> {
-    version_of(txn.get(&version_key()).await?)
+    decode_version(txn.get(&version_key()).await?)
 }
 
 pub(crate) fn version_key() -> Bytes {
     id_key(COUNTERS, CATALOG_VERSION)
 }
 
-pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
+pub(crate) fn decode_version(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
@@ -276,7 +276,7 @@ pub async fn write(
     let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
     let records = tables.iter().map(|table| holders_key(*table));
     let mut others = Vec::from_iter(catalog_writes(&changes).into_iter().map(|row| row.key));
-    others.push(journal::slot(known_catalog.version + 1));
+    others.push(journal::entry_key(known_catalog.version + 1));
     others.extend(garbage::note_keys(&changes));
     let is_statistics =
         |id: &&u32| known_catalog.object(**id).is_some_and(|object| object.kind == pg::ObjectKind::Statistics);
@@ -286,24 +286,25 @@ pub async fn write(
     statistics.extend(partitioned.map(|table| statistics_key(PARTITIONED_ROWS, table.id)));
     others.extend(statistics.iter().cloned());
     others.extend(changes.ended_values.iter().map(|id| id_key(SEQUENCE_VALUES, *id)));
-    let mut stored = locked(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
-    let newest = version_of(stored.next().flatten())?;
+    let mut stored =
+        lock_and_read(txn, [version_key()].into_iter().chain(records).chain(others).collect()).await?.into_iter();
+    let newest = decode_version(stored.next().flatten())?;
     for (table, record) in tables.into_iter().zip(stored) {
-        let mut holders = table_locks::holders(record)?;
+        let mut holders = table_locks::decode_holders(record)?;
         holders.retain(|holder| holder.session != session);
         table_locks::put(txn, table, &holders)?;
     }
     if newest == known_catalog.version {
         changes.rebase(known_catalog);
-        changes.check(known_catalog)?;
+        changes.check_conflicts(known_catalog)?;
     } else {
         let catalog = catch_up(&client.begin().await?, known_catalog).await?;
         if catalog.version != newest {
             return Err(SqlError::serialization("Another session changed the schema since the transaction began."));
         }
         changes.rebase(&catalog);
-        changes.check(&catalog)?;
-        locked(txn, vec![journal::slot(newest + 1)]).await?;
+        changes.check_conflicts(&catalog)?;
+        lock_and_read(txn, vec![journal::entry_key(newest + 1)]).await?;
     }
     set_counter(txn, CATALOG_VERSION, newest + 1)?;
     let version = journal::write(txn, newest + 1, catalog_writes(&changes))?;
@@ -332,7 +333,7 @@ fn catalog_writes(changes: &CatalogChanges) -> Vec<RecordWrite> {
 }
 
 /// Locks `keys`, and returns their newest values.
-async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+async fn lock_and_read(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     let lock = RowLock {
         mode: RowLockMode::Update,
         on_locked: OnLocked::Wait,
@@ -344,7 +345,7 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
 
 /// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `sequence` is newer. Fails with
 /// 42P01 if the sequence was dropped.
-async fn newest(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
+async fn newest_sequence(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
     match txn.get(&id_key(SEQUENCES, sequence.id)).await? {
         Some(bytes) => {
             let stored = record::decode_sequence(&bytes)?;
@@ -371,34 +372,35 @@ pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> 
 
 /// Returns the state of a sequence as of the last value handed out, not counting values that are only reserved.
 pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
-    let tickets = take_tickets(client, sequence, 0).await?;
+    let tickets = take_cached_values(client, sequence, 0).await?;
     if tickets.left == 0 {
         sequence_value(&client.begin().await?, sequence).await
     } else {
-        value_before(&tickets, sequence)
+        value_before_cached(&tickets, sequence)
     }
 }
 
 /// Gives a sequence's reserved but unused values back to the sequence, so that altering it leaves no gap. The Raft
 /// leader of its region holds those values in memory, as tickets. Returns the sequence's resulting state.
 pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
-    let tickets = take_tickets(client, sequence, u64::MAX).await?;
+    let tickets = take_cached_values(client, sequence, u64::MAX).await?;
     if tickets.left > 0 {
-        give_back(client, sequence, value_before(&tickets, sequence)?.last, decode_value(&tickets.value)?.last).await?;
+        give_back(client, sequence, value_before_cached(&tickets, sequence)?.last, decode_value(&tickets.value)?.last)
+            .await?;
     }
     sequence_value(&client.begin().await?, sequence).await
 }
 
 /// Takes up to `count` values of a sequence from those that its region's Raft leader holds in memory. Such a reserved
 /// value is called a ticket.
-async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
+async fn take_cached_values(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
     // The tag identifies the sequence's definition, so that values reserved before an ALTER SEQUENCE are not used. The
     // version alone would not do, because its number can be reused after a rollback.
     let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
     Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
 }
 
-fn value_before(tickets: &kv::Tickets, sequence: &Sequence) -> SqlResult<Value> {
+fn value_before_cached(tickets: &kv::Tickets, sequence: &Sequence) -> SqlResult<Value> {
     let ahead = sequence.options.increment.wrapping_mul(tickets.left.cast_signed());
     Ok(Value { last: decode_value(&tickets.value)?.last.wrapping_sub(ahead), called: true })
 }
@@ -433,12 +435,14 @@ pub async fn reserve_with_spare(
 ) -> SqlResult<Block> {
     let count = count.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
-        let tickets = take_tickets(client, known_sequence, count).await?;
+        let tickets = take_cached_values(client, known_sequence, count).await?;
         if tickets.left > 0 {
-            return Ok(known_sequence.advance(value_before(&tickets, known_sequence)?, count.min(tickets.left))?.0);
+            return Ok(known_sequence
+                .advance(value_before_cached(&tickets, known_sequence)?, count.min(tickets.left))?
+                .0);
         }
         let txn = client.begin().await?;
-        let sequence = newest(&txn, known_sequence).await?;
+        let sequence = newest_sequence(&txn, known_sequence).await?;
         let spare = if (sequence.value_id, &sequence.options) == (known_sequence.value_id, &known_sequence.options) {
             spare
         } else {
@@ -464,7 +468,7 @@ pub async fn reserve_with_spare(
 /// to `used`. Does nothing if the sequence has advanced or was altered since the reservation.
 pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
     let txn = client.begin().await?;
-    let is_same = newest(&txn, sequence).await?.version == sequence.version;
+    let is_same = newest_sequence(&txn, sequence).await?.version == sequence.version;
     if is_same && sequence_value(&txn, sequence).await? == (Value { last: reserved, called: true }) {
         put_value(&txn, sequence, Value { last: used, called: true })?;
         commit(&txn).await?;
@@ -476,7 +480,7 @@ pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved
 pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
-        let sequence = newest(&txn, sequence).await?;
+        let sequence = newest_sequence(&txn, sequence).await?;
         put_value(&txn, &sequence, Value { last, called })?;
         match commit(&txn).await {
             Ok(_) => return Ok(()),
@@ -514,5 +518,5 @@ pub fn statistics_key(index: u32, id: u32) -> Bytes {
 /// Returns the holders of a table's lock and the catalog version, as `txn` sees them.
 pub async fn table_lock_holders(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
     let mut stored = txn.get_many(&[holders_key(table), version_key()]).await?.into_iter();
-    Ok((table_locks::holders(stored.next().flatten())?, version_of(stored.next().flatten())?))
+    Ok((table_locks::decode_holders(stored.next().flatten())?, decode_version(stored.next().flatten())?))
 }

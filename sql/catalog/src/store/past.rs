@@ -21,7 +21,7 @@ pub fn version_range() -> KeyRange {
 pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool> {
     let (update, id) = (Update::read(txn, catalog.version).await?, catalog.searched().database);
     if update.is_whole {
-        *catalog = update.applied_to(catalog).of_database(id);
+        *catalog = update.apply_to(catalog).of_database(id);
         return Ok(true);
     }
     let is_permanent = |record: &Record| {
@@ -35,7 +35,7 @@ pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool
         schema.is_some_and(|schema| !schema.starts_with(TEMPORARY))
     };
     let has_changed = update.records.iter().any(is_permanent);
-    *catalog = catalog.update_of_database(catalog.clone(), &update.records);
+    *catalog = catalog.update_database_catalog(catalog.clone(), &update.records);
     catalog.version = update.version;
     Ok(has_changed)
 }

@@ -25,7 +25,7 @@ pub struct Barriers {
     tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
     /// For each locked table: when a waiting session last polled the stored lock record, and the number of polls.
     last_polls: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
-    lowered: Notify,
+    release_signal: Notify,
     used_less: Notify,
 }
 
@@ -51,7 +51,7 @@ impl Barriers {
         }
         self.count.store(tables.len(), Ordering::SeqCst);
         drop(tables);
-        self.lowered.notify_waiters();
+        self.release_signal.notify_waiters();
     }
 
     /// Removes the locks that the holders in `departed` had on `table` from this node's local copy. Call it for holders
@@ -95,7 +95,7 @@ impl Barriers {
 
     /// Returns a future that completes at the next change of a table lock in this node's local copy.
     pub fn lowered(&self) -> impl Future<Output = ()> {
-        self.lowered.notified()
+        self.release_signal.notified()
     }
 
     /// Rate-limits how often sessions that wait for a table lock poll its stored record: once per table and `interval`.

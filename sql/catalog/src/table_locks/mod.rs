@@ -27,15 +27,15 @@ pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> 
     let mut scan = txn.scan(ScanOptions { range: record::all_holders(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         for (key, value) in page.rows {
-            let table = record::table_of_holders(&key).ok_or_else(damaged)?;
-            records.insert(table, record::decode(value).ok_or_else(damaged)?);
+            let table = record::table_of_holders(&key).ok_or_else(corrupt_record_error)?;
+            records.insert(table, record::decode(value).ok_or_else(corrupt_record_error)?);
         }
     }
     Ok(records)
 }
 
-pub(super) fn holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {
-    stored.map_or(Some(Vec::new()), record::decode).ok_or_else(damaged)
+pub(super) fn decode_holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {
+    stored.map_or(Some(Vec::new()), record::decode).ok_or_else(corrupt_record_error)
 }
 
 /// Writes the holders of a table's lock in `txn`. An empty list deletes the record.
@@ -45,6 +45,6 @@ pub fn put(txn: &Txn, table: u32, holders: &[Holder]) -> SqlResult<()> {
 }
 
 /// Builds the error for a stored table lock record that cannot be decoded (XX001).
-fn damaged() -> SqlError {
+fn corrupt_record_error() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "the record of a table's lock is damaged")
 }

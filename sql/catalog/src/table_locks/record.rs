@@ -52,7 +52,7 @@ fn key(index: u32, table: u32) -> Bytes {
     key.freeze()
 }
 
-fn table_in(index: u32, key: &[u8]) -> Option<u32> {
+fn table_id_from_key(index: u32, key: &[u8]) -> Option<u32> {
     let table: &[u8; 4] = key.strip_prefix(&index_prefix(SQL_KEYSPACE, TABLE, index)[..])?.try_into().ok()?;
     debug_assert_eq!(key.len(), PREFIX_LEN + 4);
     Some(u32::from_be_bytes(*table))
@@ -65,7 +65,7 @@ pub fn holders_key(table: u32) -> Bytes {
 
 /// Returns the table id in a key built by [`holders_key`], or `None` for any other key.
 pub fn table_of_holders(key: &[u8]) -> Option<u32> {
-    table_in(HOLDERS, key)
+    table_id_from_key(HOLDERS, key)
 }
 
 /// Returns the key range of all holder records.
@@ -80,7 +80,7 @@ pub fn queue_key(table: u32) -> Bytes {
 
 /// Returns the table id in a key built by [`queue_key`], or `None` for any other key.
 pub fn table_of_queue(key: &[u8]) -> Option<u32> {
-    table_in(QUEUES, key)
+    table_id_from_key(QUEUES, key)
 }
 
 /// Encodes the stored record that lists the holders of a table's lock.

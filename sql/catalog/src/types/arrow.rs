@@ -90,7 +90,7 @@ pub fn stored_field(name: &str, column_type: ColumnType) -> Field {
 
 /// Returns the field's PostgreSQL type if it is opaque, that is, held as bytes in PostgreSQL's binary format.
 pub fn opaque_type(field: &Field) -> Option<ColumnType> {
-    let remembered = field.metadata().get(TYPE_KEY).and_then(|text| remembered(text))?;
+    let remembered = field.metadata().get(TYPE_KEY).and_then(|text| parse_type_metadata(text))?;
     (field.data_type() == &DataType::Binary && remembered.is_opaque()).then_some(remembered)
 }
 
@@ -100,7 +100,7 @@ pub fn column_type(field: &Field) -> SqlResult<ColumnType> {
     if let Some(opaque) = opaque_type(field) {
         return Ok(opaque);
     }
-    if let Some(remembered) = field.metadata().get(TYPE_KEY).and_then(|text| remembered(text))
+    if let Some(remembered) = field.metadata().get(TYPE_KEY).and_then(|text| parse_type_metadata(text))
         && &data_type(remembered) == field.data_type()
     {
         return Ok(remembered);
@@ -108,7 +108,7 @@ pub fn column_type(field: &Field) -> SqlResult<ColumnType> {
     column_type_of(field.data_type())
 }
 
-fn remembered(text: &str) -> Option<ColumnType> {
+fn parse_type_metadata(text: &str) -> Option<ColumnType> {
     let (oid, type_mod) = text.split_once(':')?;
     Some(ColumnType { pg_type: PgType::of_column(oid.parse().ok()?)?, type_mod: type_mod.parse().ok()? })
 }

@@ -11,19 +11,19 @@ const NUMERIC_NEGATIVE: u16 = 0x4000;
 const NUMERIC_NAN: u16 = 0xC000;
 const POSTGRES_EPOCH_US: i64 = datetime::POSTGRES_EPOCH_DAYS as i64 * datetime::DAY_US;
 
-fn fixed<const N: usize>(bytes: &[u8]) -> SqlResult<[u8; N]> {
+fn to_byte_array<const N: usize>(bytes: &[u8]) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| SqlError::invalid_binary("bind parameter"))
 }
 
 /// Decodes a value from the binary format of its type. Fails with 22P03 for malformed bytes.
 pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let datum = match column_type.pg_type {
-        PgType::Bool => Datum::Bool(fixed::<1>(bytes)?[0] != 0),
-        PgType::Int2 => Datum::Int2(i16::from_be_bytes(fixed(bytes)?)),
-        PgType::Int4 => Datum::Int4(i32::from_be_bytes(fixed(bytes)?)),
-        PgType::Int8 => Datum::Int8(i64::from_be_bytes(fixed(bytes)?)),
-        PgType::Float4 => Datum::Float4(f32::from_be_bytes(fixed(bytes)?)),
-        PgType::Float8 => Datum::Float8(f64::from_be_bytes(fixed(bytes)?)),
+        PgType::Bool => Datum::Bool(to_byte_array::<1>(bytes)?[0] != 0),
+        PgType::Int2 => Datum::Int2(i16::from_be_bytes(to_byte_array(bytes)?)),
+        PgType::Int4 => Datum::Int4(i32::from_be_bytes(to_byte_array(bytes)?)),
+        PgType::Int8 => Datum::Int8(i64::from_be_bytes(to_byte_array(bytes)?)),
+        PgType::Float4 => Datum::Float4(f32::from_be_bytes(to_byte_array(bytes)?)),
+        PgType::Float8 => Datum::Float8(f64::from_be_bytes(to_byte_array(bytes)?)),
         PgType::Numeric => match receive_numeric(bytes) {
             Ok(value) => Datum::Numeric(value),
             // The value is infinite or has more digits than `Decimal` holds.
@@ -36,14 +36,14 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
             Err(error) => return Err(error),
         },
         PgType::Bytea => Datum::Bytea(bytes.clone()),
-        PgType::Date => Datum::Date(match i32::from_be_bytes(fixed(bytes)?) {
+        PgType::Date => Datum::Date(match i32::from_be_bytes(to_byte_array(bytes)?) {
             infinite @ (i32::MAX | i32::MIN) => infinite,
             days => days.checked_add(datetime::POSTGRES_EPOCH_DAYS).ok_or_else(out_of_range)?,
         }),
         PgType::Timestamp => Datum::Timestamp(receive_micros(bytes)?),
         PgType::TimestampTz => Datum::TimestampTz(receive_micros(bytes)?),
-        PgType::Uuid => Datum::Uuid(fixed(bytes)?),
-        PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(fixed(bytes)?)),
+        PgType::Uuid => Datum::Uuid(to_byte_array(bytes)?),
+        PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(to_byte_array(bytes)?)),
         PgType::Void => Datum::Null,
         other if !other.is_known() => return opaque::receive(bytes, column_type, &pg::SessionSnapshot::default()),
         text => text::parse_plain(&text::checked_text(bytes)?, text, &FormatSettings::default())?,
@@ -64,7 +64,7 @@ fn out_of_range() -> SqlError {
 }
 
 fn receive_micros(bytes: &[u8]) -> SqlResult<i64> {
-    match i64::from_be_bytes(fixed(bytes)?) {
+    match i64::from_be_bytes(to_byte_array(bytes)?) {
         infinite @ (i64::MAX | i64::MIN) => Ok(infinite),
         micros => micros.checked_add(POSTGRES_EPOCH_US).ok_or_else(out_of_range),
     }

@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// The user-defined types of one database, as of one catalog version.
-pub(crate) struct Version {
+pub(crate) struct TypeSnapshot {
     /// The descriptors of the types, and of the functions that domains call, by id.
     pub objects: BTreeMap<u32, Object>,
     /// The tables whose row types are loaded, by id.
     pub tables: BTreeMap<u32, RowType>,
-    pub entries: BTreeMap<u32, Arc<Entry>>,
+    pub entries: BTreeMap<u32, Arc<TypeRows>>,
     pub set: Arc<TypeSet>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct RowType {
 }
 
 /// The type rows of one descriptor: a type and its array type, plus the multirange types of a range.
-pub(crate) struct Entry {
+pub(crate) struct TypeRows {
     pub rows: Vec<&'static TypeRow>,
     pub is_domain: bool,
     /// The id of the type's database.
@@ -45,41 +45,41 @@ pub(crate) struct Entry {
 
 #[derive(Default)]
 pub(crate) struct DatabaseTypes {
-    pub committed: ArcSwapOption<Version>,
+    pub committed: ArcSwapOption<TypeSnapshot>,
     /// The most recently loaded version.
-    pub latest: ArcSwapOption<Version>,
+    pub latest: ArcSwapOption<TypeSnapshot>,
     /// Whether the database was dropped, so that its types can be freed once no session uses them.
     pub is_dropped: AtomicBool,
 }
 
 pub(crate) struct SessionTypes {
     pub database: Arc<DatabaseTypes>,
-    pub uncommitted: ArcSwapOption<Version>,
+    pub uncommitted: ArcSwapOption<TypeSnapshot>,
     /// The oids of the labels that the open transaction has added to enum types.
     new_labels: RwLock<Vec<u32>>,
 }
 
 impl SessionTypes {
-    pub fn new(database: Arc<DatabaseTypes>, uncommitted: Option<Arc<Version>>) -> Self {
+    pub fn new(database: Arc<DatabaseTypes>, uncommitted: Option<Arc<TypeSnapshot>>) -> Self {
         SessionTypes { database, uncommitted: ArcSwapOption::new(uncommitted), new_labels: RwLock::default() }
     }
 }
 
 pub(crate) static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
 /// The most recently loaded entry for each object id.
-pub(crate) static ENTRIES: RwLock<BTreeMap<u32, Arc<Entry>>> = RwLock::new(BTreeMap::new());
+pub(crate) static ENTRIES: RwLock<BTreeMap<u32, Arc<TypeRows>>> = RwLock::new(BTreeMap::new());
 
 tokio::task_local! {
     pub(crate) static SESSION: Arc<SessionTypes>;
 }
 
-pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
+pub(crate) fn database_types(id: u32) -> Arc<DatabaseTypes> {
     Arc::clone(DATABASES.write().entry(id).or_default())
 }
 
 /// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
-    SESSION.scope(Arc::new(SessionTypes::new(of_database(database), None)), session)
+    SESSION.scope(Arc::new(SessionTypes::new(database_types(database), None)), session)
 }
 
 /// Records that the current session has added the enum label with this oid. It cannot be used until the commit.
@@ -110,7 +110,7 @@ pub fn end_transaction() {
 }
 
 /// Calls `read` with the set of user-defined types that the current session sees.
-pub(crate) fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
+pub(crate) fn with_visible_types<T>(read: impl FnOnce(&TypeSnapshot) -> T) -> Option<T> {
     let found = SESSION.try_with(|session| {
         let (uncommitted, committed) = (session.uncommitted.load(), session.database.committed.load());
         uncommitted.as_deref().or(committed.as_deref()).map(read)
@@ -118,16 +118,18 @@ pub(crate) fn read_visible<T>(read: impl FnOnce(&Version) -> T) -> Option<T> {
     found.ok().flatten()
 }
 
-fn entry(id: u32) -> Option<Arc<Entry>> {
-    read_visible(|version| version.entries.get(&id).cloned()).flatten().or_else(|| ENTRIES.read().get(&id).cloned())
+fn find_type_rows(id: u32) -> Option<Arc<TypeRows>> {
+    with_visible_types(|version| version.entries.get(&id).cloned())
+        .flatten()
+        .or_else(|| ENTRIES.read().get(&id).cloned())
 }
 
 /// Returns true if the object with this id is a domain.
 pub fn is_domain(id: u32) -> bool {
-    entry(id).is_some_and(|entry| entry.is_domain)
+    find_type_rows(id).is_some_and(|entry| entry.is_domain)
 }
 
 /// Returns the `TypeRow` of a user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
-    entry(pg::oids::definer_of_type(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
+    find_type_rows(pg::oids::definer_of_type(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
 }

@@ -175,7 +175,7 @@ pub struct TypeRow {
     pub category: char,
 }
 
-const fn row(
+const fn base_type_row(
     pg_type: PgType,
     oid: u32,
     array_oid: u32,
@@ -188,7 +188,7 @@ const fn row(
 }
 
 const fn array_row(pg_type: PgType, oid: u32, name: &'static str, sql_name: &'static str) -> TypeRow {
-    row(pg_type, oid, 0, name, sql_name, -1, 'A')
+    base_type_row(pg_type, oid, 0, name, sql_name, -1, 'A')
 }
 
 /// The properties of the PostgreSQL 15 types that have no `PgType` variant of their own, by oid. They come from the
@@ -207,33 +207,33 @@ static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
     pg::types::all().filter(other).map(|found| (found.oid, row(found))).collect()
 });
 /// The placeholder `pg_type` properties of an oid that matches no type.
-const UNDEFINED: TypeRow = row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
+const UNDEFINED: TypeRow = base_type_row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
 
 /// The types that have their own [`PgType`] variant, with PostgreSQL's oids, in the order of the variants.
 pub const TYPES: [TypeRow; 44] = [
-    row(PgType::Bool, 16, 1000, "bool", "boolean", 1, 'B'),
-    row(PgType::Int2, 21, 1005, "int2", "smallint", 2, 'N'),
-    row(PgType::Int4, 23, 1007, "int4", "integer", 4, 'N'),
-    row(PgType::Int8, 20, 1016, "int8", "bigint", 8, 'N'),
-    row(PgType::Float4, 700, 1021, "float4", "real", 4, 'N'),
-    row(PgType::Float8, 701, 1022, "float8", "double precision", 8, 'N'),
-    row(PgType::Numeric, 1700, 1231, "numeric", "numeric", -1, 'N'),
-    row(PgType::Text, 25, 1009, "text", "text", -1, 'S'),
-    row(PgType::Varchar, 1043, 1015, "varchar", "character varying", -1, 'S'),
-    row(PgType::Bpchar, 1042, 1014, "bpchar", "character", -1, 'S'),
-    row(PgType::Name, 19, 1003, "name", "name", 64, 'S'),
-    row(PgType::Char, 18, 1002, "char", "\"char\"", 1, 'Z'),
-    row(PgType::Bytea, 17, 1001, "bytea", "bytea", -1, 'U'),
-    row(PgType::Date, 1082, 1182, "date", "date", 4, 'D'),
-    row(PgType::Timestamp, 1114, 1115, "timestamp", "timestamp without time zone", 8, 'D'),
-    row(PgType::TimestampTz, 1184, 1185, "timestamptz", "timestamp with time zone", 8, 'D'),
-    row(PgType::Uuid, 2950, 2951, "uuid", "uuid", 16, 'U'),
-    row(PgType::Oid, 26, 1028, "oid", "oid", 4, 'N'),
-    row(PgType::Regclass, 2205, 2210, "regclass", "regclass", 4, 'N'),
-    row(PgType::Regtype, 2206, 2211, "regtype", "regtype", 4, 'N'),
-    row(PgType::Unknown, 705, 0, "unknown", "unknown", -2, 'X'),
-    row(PgType::Void, 2278, 0, "void", "void", 4, 'P'),
-    row(PgType::Json, 114, 199, "json", "json", -1, 'U'),
+    base_type_row(PgType::Bool, 16, 1000, "bool", "boolean", 1, 'B'),
+    base_type_row(PgType::Int2, 21, 1005, "int2", "smallint", 2, 'N'),
+    base_type_row(PgType::Int4, 23, 1007, "int4", "integer", 4, 'N'),
+    base_type_row(PgType::Int8, 20, 1016, "int8", "bigint", 8, 'N'),
+    base_type_row(PgType::Float4, 700, 1021, "float4", "real", 4, 'N'),
+    base_type_row(PgType::Float8, 701, 1022, "float8", "double precision", 8, 'N'),
+    base_type_row(PgType::Numeric, 1700, 1231, "numeric", "numeric", -1, 'N'),
+    base_type_row(PgType::Text, 25, 1009, "text", "text", -1, 'S'),
+    base_type_row(PgType::Varchar, 1043, 1015, "varchar", "character varying", -1, 'S'),
+    base_type_row(PgType::Bpchar, 1042, 1014, "bpchar", "character", -1, 'S'),
+    base_type_row(PgType::Name, 19, 1003, "name", "name", 64, 'S'),
+    base_type_row(PgType::Char, 18, 1002, "char", "\"char\"", 1, 'Z'),
+    base_type_row(PgType::Bytea, 17, 1001, "bytea", "bytea", -1, 'U'),
+    base_type_row(PgType::Date, 1082, 1182, "date", "date", 4, 'D'),
+    base_type_row(PgType::Timestamp, 1114, 1115, "timestamp", "timestamp without time zone", 8, 'D'),
+    base_type_row(PgType::TimestampTz, 1184, 1185, "timestamptz", "timestamp with time zone", 8, 'D'),
+    base_type_row(PgType::Uuid, 2950, 2951, "uuid", "uuid", 16, 'U'),
+    base_type_row(PgType::Oid, 26, 1028, "oid", "oid", 4, 'N'),
+    base_type_row(PgType::Regclass, 2205, 2210, "regclass", "regclass", 4, 'N'),
+    base_type_row(PgType::Regtype, 2206, 2211, "regtype", "regtype", 4, 'N'),
+    base_type_row(PgType::Unknown, 705, 0, "unknown", "unknown", -2, 'X'),
+    base_type_row(PgType::Void, 2278, 0, "void", "void", 4, 'P'),
+    base_type_row(PgType::Json, 114, 199, "json", "json", -1, 'U'),
     array_row(PgType::BoolArray, 1000, "_bool", "boolean[]"),
     array_row(PgType::Int2Array, 1005, "_int2", "smallint[]"),
     array_row(PgType::Int4Array, 1007, "_int4", "integer[]"),
@@ -487,8 +487,8 @@ impl ColumnType {
                 }
                 _ => Ok(Datum::Text(text)),
             },
-            Datum::Timestamp(value) => Ok(Datum::Timestamp(self.rounded(value))),
-            Datum::TimestampTz(value) => Ok(Datum::TimestampTz(self.rounded(value))),
+            Datum::Timestamp(value) => Ok(Datum::Timestamp(self.round_to_precision(value))),
+            Datum::TimestampTz(value) => Ok(Datum::TimestampTz(self.round_to_precision(value))),
             Datum::Numeric(value) => match self.precision_scale() {
                 Some((precision, scale)) => value.fit(precision, scale).map(Datum::Numeric),
                 None => Ok(Datum::Numeric(value)),
@@ -500,7 +500,7 @@ impl ColumnType {
 
 impl ColumnType {
     /// Rounds a timestamp to the type's number of fractional digits. As in PostgreSQL, ties round away from 2000-01-01.
-    fn rounded(&self, micros: i64) -> i64 {
+    fn round_to_precision(&self, micros: i64) -> i64 {
         let digits = u32::try_from(self.type_mod).ok().filter(|digits| *digits < 6);
         let Some(digits) = digits.filter(|_| micros != i64::MAX && micros != i64::MIN) else { return micros };
         let (unit, epoch) = (10i64.pow(6 - digits), i64::from(datetime::POSTGRES_EPOCH_DAYS) * datetime::DAY_US);

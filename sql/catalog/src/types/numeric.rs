@@ -22,11 +22,11 @@ pub struct Decimal {
 /// The scale that marks NaN; no number has it.
 const NAN_SCALE: u8 = u8::MAX;
 
-fn overflow() -> SqlError {
+fn overflow_error() -> SqlError {
     SqlError::unsupported(format!("a numeric of more than {MAX_PRECISION} digits in this place"))
 }
 
-fn infinite() -> SqlError {
+fn infinity_error() -> SqlError {
     SqlError::unsupported("infinity in a numeric in this place")
 }
 
@@ -34,7 +34,7 @@ fn power_of_ten(exponent: u32) -> Option<i128> {
     10i128.checked_pow(exponent)
 }
 
-fn digits(mantissa: i128) -> u32 {
+fn digit_count(mantissa: i128) -> u32 {
     mantissa.unsigned_abs().checked_ilog10().map_or(1, |log| log + 1)
 }
 
@@ -96,7 +96,7 @@ impl Decimal {
                 None => Some(0),
             },
         };
-        mantissa.and_then(|mantissa| Decimal::new(mantissa, scale)).ok_or_else(overflow)
+        mantissa.and_then(|mantissa| Decimal::new(mantissa, scale)).ok_or_else(overflow_error)
     }
     /// Rounds the value to `numeric(precision, scale)`. Fails with 22003 if it does not fit.
     pub fn fit(&self, precision: u8, scale: u8) -> SqlResult<Self> {
@@ -108,7 +108,7 @@ impl Decimal {
             ))
         };
         let value = self.rescale(scale).map_err(|_| too_big())?;
-        if digits(value.mantissa) > u32::from(precision) { Err(too_big()) } else { Ok(value) }
+        if digit_count(value.mantissa) > u32::from(precision) { Err(too_big()) } else { Ok(value) }
     }
     fn either_nan(&self, other: &Self) -> bool {
         self.is_nan() || other.is_nan()
@@ -122,7 +122,7 @@ impl Decimal {
             return Ok(Decimal::NAN);
         }
         if ["infinity", "inf"].iter().any(|special| unsigned.eq_ignore_ascii_case(special)) {
-            return Err(infinite());
+            return Err(infinity_error());
         }
         let (number, exponent) = match word.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, exponent.parse::<i32>().map_err(|_| invalid())?),
@@ -140,21 +140,23 @@ impl Decimal {
         }
         let mut mantissa: i128 = 0;
         for digit in whole.bytes().chain(fraction.bytes()) {
-            mantissa =
-                mantissa.checked_mul(10).and_then(|m| m.checked_add(i128::from(digit - b'0'))).ok_or_else(overflow)?;
+            mantissa = mantissa
+                .checked_mul(10)
+                .and_then(|m| m.checked_add(i128::from(digit - b'0')))
+                .ok_or_else(overflow_error)?;
         }
         let mantissa = if negative { -mantissa } else { mantissa };
         // "1.50e1" is 15.0: the exponent moves the point, and a scale below zero becomes digits.
-        let scale = i64::try_from(fraction.len()).map_err(|_| overflow())? - i64::from(exponent);
+        let scale = i64::try_from(fraction.len()).map_err(|_| overflow_error())? - i64::from(exponent);
         match u8::try_from(scale) {
-            Ok(scale) => Decimal::new(mantissa, scale).ok_or_else(overflow),
+            Ok(scale) => Decimal::new(mantissa, scale).ok_or_else(overflow_error),
             Err(_) if scale < 0 => u32::try_from(-scale)
                 .ok()
                 .and_then(power_of_ten)
                 .and_then(|power| mantissa.checked_mul(power))
                 .and_then(|mantissa| Decimal::new(mantissa, 0))
-                .ok_or_else(overflow),
-            Err(_) => Err(overflow()),
+                .ok_or_else(overflow_error),
+            Err(_) => Err(overflow_error()),
         }
     }
     /// Appends the number's text, like PostgreSQL's `numeric_out`.

@@ -17,7 +17,7 @@ pub fn to_epoch(micros: i64) -> i64 {
 
 /// Converts microseconds since 2000 to microseconds since 1970. Fails with 0A000 for the last years of PostgreSQL's
 /// range, which overflow.
-fn from_epoch(micros: i64) -> SqlResult<i64> {
+fn pg_to_unix_micros(micros: i64) -> SqlResult<i64> {
     if micros == i64::MAX || micros == i64::MIN {
         return Ok(micros);
     }
@@ -44,7 +44,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         Datum::TimestampTz(v) => Value::TimestampTz(to_epoch(*v)),
         Datum::Bytea(v) if column_type.pg_type == PgType::Bytea => Value::Bytea(v.to_vec()),
         // A `Value` of type char(n) includes its trailing blanks.
-        Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(padded(v, column_type)),
+        Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(blank_pad(v, column_type)),
         Datum::Text(v) => Value::Text(v.as_str().to_owned()),
         Datum::Other(bytes) if !column_type.pg_type.is_shown() => opaque_value(bytes, column_type.pg_type)?,
         other => {
@@ -78,7 +78,7 @@ pub fn stored_text(bytes: &[u8], pg_type: PgType) -> Option<&str> {
     }
 }
 
-fn padded(text: &Text, column_type: ColumnType) -> String {
+fn blank_pad(text: &Text, column_type: ColumnType) -> String {
     let mut padded = String::new();
     super::text::format(&Datum::Text(text.clone()), column_type, &FormatSettings::default(), &mut padded);
     padded
@@ -97,15 +97,15 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
         Value::Uuid(v) => Datum::Uuid(v),
         Value::Date(v) if v == i32::MAX || v == i32::MIN => Datum::Date(v),
         Value::Date(v) => Datum::Date(v.saturating_add(EPOCH_DAYS)),
-        Value::Timestamp(v) => Datum::Timestamp(from_epoch(v)?),
-        Value::TimestampTz(v) => Datum::TimestampTz(from_epoch(v)?),
+        Value::Timestamp(v) => Datum::Timestamp(pg_to_unix_micros(v)?),
+        Value::TimestampTz(v) => Datum::TimestampTz(pg_to_unix_micros(v)?),
         Value::Bytea(v) if column_type.pg_type == PgType::Bytea => Datum::Bytea(v.into()),
         Value::Oid(v) if column_type.pg_type.is_oid() => Datum::Oid(v),
         Value::Text(v) if column_type.pg_type == PgType::Bpchar && column_type.max_characters().is_some() => {
             Datum::text(v.trim_end_matches(' '))
         }
         Value::Text(v) if column_type.pg_type.is_text() || column_type.pg_type == PgType::Void => Datum::text(v),
-        Value::Numeric(v) if !column_type.is_opaque() => numeric(&v)?,
+        Value::Numeric(v) if !column_type.is_opaque() => numeric_to_datum(&v)?,
         other => {
             let oid = column_type.pg_type.oid();
             let sent = pg::io::send(oid, &pg::io::fitting(oid, column_type.type_mod, other)?);
@@ -121,12 +121,12 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
 /// for a value that will be encoded as a key of a `numeric(p, s)` column.
 pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     match &value {
-        Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),
+        Value::Numeric(v) => numeric_to_datum(v).or_else(|_| datum(value, column_type)),
         _ => datum(value, column_type),
     }
 }
 
-fn numeric(value: &Numeric) -> SqlResult<Datum> {
+fn numeric_to_datum(value: &Numeric) -> SqlResult<Datum> {
     let decimal = |scale: u8| Decimal::new(value.to_decimal(scale.into())?, scale);
     if let Some(decimal) = u8::try_from(value.dscale()).ok().and_then(decimal) {
         return Ok(Datum::Numeric(decimal));
@@ -151,7 +151,7 @@ pub fn input_settings(session_snapshot: &pg::SessionSnapshot) -> FormatSettings 
         date_format: session_snapshot.date_format,
         interval_style: session_snapshot.interval_style,
         extensions: session_snapshot.extensions.clone(),
-        now_us: from_epoch(session_snapshot.transaction_start).unwrap_or(0),
+        now_us: pg_to_unix_micros(session_snapshot.transaction_start).unwrap_or(0),
         ..FormatSettings::default()
     }
 }

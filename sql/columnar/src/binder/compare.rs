@@ -8,15 +8,15 @@ use datafusion::logical_expr::{BinaryExpr, Expr as Df, Operator, cast};
 use pg::tree;
 
 use super::{
-    encoding::{ArrowEncoding, data_type, fixed, is_enum},
+    encoding::{BoundExpr, data_type, is_enum, numeric_type},
     function::{
         Kernel, {self},
     },
-    refused,
+    unsupported_error,
 };
 
 /// Returns the Arrow operator for a built-in comparison function, if there is one.
-pub(super) fn operator(function: u32) -> Option<Operator> {
+pub(super) fn arrow_operator(function: u32) -> Option<Operator> {
     tree::function(function).filter(|candidate| !candidate.asks)?;
     Some(match tree::operator(function)? {
         "=" => Operator::Eq,
@@ -46,7 +46,7 @@ enum ComparisonClass {
     Key(u32),
 }
 
-fn class(form: ColumnType) -> Option<ComparisonClass> {
+fn comparison_class(form: ColumnType) -> Option<ComparisonClass> {
     Some(match form.pg_type {
         PgType::Int2 | PgType::Int4 | PgType::Int8 => ComparisonClass::Integer,
         PgType::Float4 | PgType::Float8 => ComparisonClass::Float,
@@ -65,18 +65,18 @@ fn class(form: ColumnType) -> Option<ComparisonClass> {
     })
 }
 
-fn key(encoded: &ArrowEncoding) -> Df {
+fn comparison_key(encoded: &BoundExpr) -> Df {
     function::call("key", Kernel::Key, vec![encoded.clone()], encoded.form)
 }
 
-fn float_key(encoded: &ArrowEncoding) -> Df {
+fn float_key(encoded: &BoundExpr) -> Df {
     function::call("float_key", Kernel::FloatKey, vec![encoded.clone()], PgType::Int8.plain())
 }
 
 /// Converts the two operands of a comparison so that Arrow's comparison gives PostgreSQL's result; `None` if that is
 /// impossible. The operands stay separate expressions, so they can also serve as join keys.
-pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
-    let (a, b) = (class(left.form)?, class(right.form)?);
+pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
+    let (a, b) = (comparison_class(left.form)?, comparison_class(right.form)?);
     if a != b {
         return None;
     }
@@ -90,7 +90,7 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
                 _ => 2,
             };
             let to = if wide(left.form) >= wide(right.form) { left.form } else { right.form };
-            let widened = |encoded: &ArrowEncoding| match encoded.form == to {
+            let widened = |encoded: &BoundExpr| match encoded.form == to {
                 true => encoded.expr.clone(),
                 false => cast(encoded.expr.clone(), data_type(to)),
             };
@@ -99,33 +99,33 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
         ComparisonClass::Float => (float_key(left), float_key(right)),
         ComparisonClass::Numeric => match (left.form.precision_scale(), right.form.precision_scale()) {
             (Some((p, s)), Some((q, t))) if p - s + s.max(t) <= MAX_PRECISION && q - t + s.max(t) <= MAX_PRECISION => {
-                numbers(left, p, s, right, q, t)
+                unify_numerics(left, p, s, right, q, t)
             }
-            _ => (key(left), key(right)),
+            _ => (comparison_key(left), comparison_key(right)),
         },
         ComparisonClass::Blanks if left.form.max_characters().is_some() && right.form.max_characters().is_some() => {
             same
         }
-        ComparisonClass::Blanks | ComparisonClass::Key(_) => (key(left), key(right)),
+        ComparisonClass::Blanks | ComparisonClass::Key(_) => (comparison_key(left), comparison_key(right)),
     })
 }
 
 /// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `pair` it accepts enums: they are stored as
 /// label texts, which can be tested for equality but do not sort in enum order.
-pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
+pub(super) fn equality_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {
         Some((left.expr.clone(), right.expr.clone()))
     } else {
-        pair(left, right)
+        comparison_operands(left, right)
     }
 }
 
 /// Converts two fixed-scale numerics to one type. If one is a constant, only the constant is cast where possible,
 /// because a cast around a key column would prevent a primary key range scan.
-fn numbers(left: &ArrowEncoding, p: u8, s: u8, right: &ArrowEncoding, q: u8, t: u8) -> (Df, Df) {
+fn unify_numerics(left: &BoundExpr, p: u8, s: u8, right: &BoundExpr, q: u8, t: u8) -> (Df, Df) {
     let scale = s.max(t);
-    let form = fixed((p - s).max(q - t) + scale, scale);
-    let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..));
+    let form = numeric_type((p - s).max(q - t) + scale, scale);
+    let is_constant = |encoded: &BoundExpr| matches!(encoded.expr, Df::Literal(..));
     if is_constant(right) && t <= s && q - t <= p - s {
         return (left.expr.clone(), right.in_form(left.form).expr);
     }
@@ -136,19 +136,19 @@ fn numbers(left: &ArrowEncoding, p: u8, s: u8, right: &ArrowEncoding, q: u8, t: 
 }
 
 /// Returns `left op right`, or `None` if Arrow cannot compare the operands.
-pub(super) fn compared(operator: Operator, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
+pub(super) fn bind_comparison(operator: Operator, left: &BoundExpr, right: &BoundExpr) -> Option<Df> {
     let is_equality = matches!(operator, Operator::Eq | Operator::NotEq);
-    let (left, right) = if is_equality { equality_pair(left, right) } else { pair(left, right) }?;
+    let (left, right) = if is_equality { equality_operands(left, right) } else { comparison_operands(left, right) }?;
     Some(Df::BinaryExpr(BinaryExpr::new(Box::new(left), operator, Box::new(right))))
 }
 
-impl ArrowEncoding {
+impl BoundExpr {
     /// Returns the expression by which DataFusion must sort, group and join these values to match PostgreSQL. Fails
     /// with 0A000 if the type has no such key.
     pub fn key(&self) -> SqlResult<Df> {
-        pair(self, self)
+        comparison_operands(self, self)
             .map(|(key, _)| key)
-            .ok_or_else(|| refused(format!("the order of type {}", self.form.sql_name())))
+            .ok_or_else(|| unsupported_error(format!("the order of type {}", self.form.sql_name())))
     }
 
     /// Returns whether DataFusion can group by this expression without converting it. That requires equal values to
@@ -167,10 +167,10 @@ impl ArrowEncoding {
 ///
 /// DataFusion's own null-safe operator cannot be used: in a tree of joins, DataFusion applies one join's treatment of
 /// NULL keys to all the joins (`findings/datafusion_null_safe_join.sh`).
-pub(super) fn distinct(not: bool, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
-    let (one, other) = equality_pair(left, right)?;
+pub(super) fn bind_is_distinct(not: bool, left: &BoundExpr, right: &BoundExpr) -> Option<Df> {
+    let (one, other) = equality_operands(left, right)?;
     let [one, other] = [one, other].map(|expr| {
-        function::call("null_safe", Kernel::NullSafe, vec![ArrowEncoding { expr, form: left.form }], left.form)
+        function::call("null_safe", Kernel::NullSafe, vec![BoundExpr { expr, form: left.form }], left.form)
     });
     Some(if not { one.eq(other) } else { one.not_eq(other) })
 }

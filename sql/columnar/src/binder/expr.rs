@@ -19,12 +19,12 @@ use pg::{
 
 use super::{
     Binder, compare,
-    encoding::{ArrowEncoding, data_type, fixed, form_of, unified},
+    encoding::{BoundExpr, column_type_of, data_type, numeric_type, unify_branches},
     from_datafusion,
     function::{
         Kernel, {self},
     },
-    refused,
+    unsupported_error,
 };
 use crate::kernel::{arithmetic, jsonb};
 
@@ -42,73 +42,77 @@ fn integer_digits(pg_type: PgType) -> Option<u8> {
     })
 }
 
-fn truth(expr: Df) -> ArrowEncoding {
-    ArrowEncoding { expr, form: PgType::Bool.plain() }
+fn boolean_expr(expr: Df) -> BoundExpr {
+    BoundExpr { expr, form: PgType::Bool.plain() }
 }
 
 impl Binder<'_> {
     /// Binds a filter condition, in which NULL and FALSE are equivalent.
-    pub(super) fn condition(&mut self, expr: &Expr) -> SqlResult<Df> {
+    pub(super) fn bind_condition(&mut self, expr: &Expr) -> SqlResult<Df> {
         match &expr.kind {
             ExprKind::Bool(BoolOp::And, parts) => {
-                let parts = parts.iter().map(|part| self.condition(part)).collect::<SqlResult<Vec<_>>>()?;
+                let parts = parts.iter().map(|part| self.bind_condition(part)).collect::<SqlResult<Vec<_>>>()?;
                 Ok(parts.into_iter().reduce(Df::and).unwrap_or_else(|| lit(true)))
             }
             ExprKind::Bool(BoolOp::Not, parts) => match &parts[..] {
-                [Expr { kind: ExprKind::SubLink(subquery), .. }] => match self.excluded(subquery)? {
+                [Expr { kind: ExprKind::SubLink(subquery), .. }] => match self.bind_anti_join(subquery)? {
                     Some(condition) => Ok(condition),
-                    None => Ok(self.scalar(expr)?.expr),
+                    None => Ok(self.bind_scalar(expr)?.expr),
                 },
-                _ => Ok(self.scalar(expr)?.expr),
+                _ => Ok(self.bind_scalar(expr)?.expr),
             },
-            ExprKind::SubLink(subquery) => match self.included(subquery)? {
+            ExprKind::SubLink(subquery) => match self.bind_semi_join(subquery)? {
                 Some(condition) => Ok(condition),
-                None => Ok(self.scalar(expr)?.expr),
+                None => Ok(self.bind_scalar(expr)?.expr),
             },
-            _ => Ok(self.scalar(expr)?.expr),
+            _ => Ok(self.bind_scalar(expr)?.expr),
         }
     }
 
     /// If a lower plan node has already computed `expr`, returns the column that holds the result.
-    pub(super) fn computed_column(&self, expr: &Expr) -> Option<ArrowEncoding> {
+    pub(super) fn computed_column(&self, expr: &Expr) -> Option<BoundExpr> {
         let level = self.levels.last()?;
         level
-            .done
+            .computed_exprs
             .iter()
             .find(|(computed, _)| computed.ty == expr.ty && computed.same(expr))
             .map(|(_, encoded)| encoded.clone())
     }
 
-    fn scalars(&mut self, exprs: &[Expr]) -> SqlResult<Vec<ArrowEncoding>> {
-        exprs.iter().map(|expr| self.scalar(expr)).collect()
+    fn bind_scalars(&mut self, exprs: &[Expr]) -> SqlResult<Vec<BoundExpr>> {
+        exprs.iter().map(|expr| self.bind_scalar(expr)).collect()
     }
 
     /// Binds a scalar expression.
-    pub(super) fn scalar(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
+    pub(super) fn bind_scalar(&mut self, expr: &Expr) -> SqlResult<BoundExpr> {
         if let Some(encoded) = self.computed_column(expr) {
             return Ok(encoded);
         }
         let native = match &expr.kind {
-            ExprKind::Const(value) => Some(ArrowEncoding::constant(value, expr.ty)?),
-            ExprKind::Var(var) => Some(self.column(*var)?),
-            ExprKind::SubColumn(at) => Some(self.sub.get(*at).cloned().ok_or_else(|| refused("this column"))?),
-            ExprKind::CaseTest => Some(self.cases.last().cloned().ok_or_else(|| refused("this value"))?),
+            ExprKind::Const(value) => Some(BoundExpr::constant(value, expr.ty)?),
+            ExprKind::Var(var) => Some(self.bind_column(*var)?),
+            ExprKind::SubColumn(at) => {
+                Some(self.subquery_columns.get(*at).cloned().ok_or_else(|| unsupported_error("this column"))?)
+            }
+            ExprKind::CaseTest => {
+                Some(self.case_operands.last().cloned().ok_or_else(|| unsupported_error("this value"))?)
+            }
             // A binary-compatible cast needs no computation. The exception is a cast between `integer` and a type such
             // as `oid`, because their Arrow types differ.
             ExprKind::Relabel(inner, _)
                 if (tree::base_type(inner.ty) == pg::oid::INT4) == (tree::base_type(expr.ty) == pg::oid::INT4) =>
             {
-                let inner = self.scalar(inner)?;
-                Some(inner.in_form(relabelled(inner.form, form_of(expr.ty)?)))
+                let inner = self.bind_scalar(inner)?;
+                Some(inner.in_form(relabelled_type(inner.form, column_type_of(expr.ty)?)))
             }
-            ExprKind::Bool(op, parts) => Some(truth(self.logic(*op, parts)?)),
-            ExprKind::NullTest(inner, is) if !is_row(inner.ty) => {
-                let inner = self.scalar(inner)?.expr;
-                Some(truth(if *is { is_null(inner) } else { inner.is_not_null() }))
+            ExprKind::Bool(op, parts) => Some(boolean_expr(self.bind_bool_op(*op, parts)?)),
+            ExprKind::NullTest(inner, is) if !is_row_type(inner.ty) => {
+                let inner = self.bind_scalar(inner)?.expr;
+                Some(boolean_expr(if *is { is_null(inner) } else { inner.is_not_null() }))
             }
             ExprKind::BooleanTest(inner, test) => {
-                let inner = Box::new(self.scalar(inner)?.expr);
-                Some(truth(match test {
+                let inner = Box::new(self.bind_scalar(inner)?.expr);
+                Some(boolean_expr(match test {
                     BoolTest::IsTrue => Df::IsTrue(inner),
                     BoolTest::IsNotTrue => Df::IsNotTrue(inner),
                     BoolTest::IsFalse => Df::IsFalse(inner),
@@ -117,28 +121,39 @@ impl Binder<'_> {
                     BoolTest::IsNotUnknown => Df::IsNotUnknown(inner),
                 }))
             }
-            ExprKind::SubLink(subquery) => Some(self.subquery(subquery)?),
-            ExprKind::Case(case) => Some(self.case(case, expr.ty)?),
+            ExprKind::SubLink(subquery) => Some(self.bind_sublink(subquery)?),
+            ExprKind::Case(case) => Some(self.bind_case(case, expr.ty)?),
             // DataFusion's rewrite of COALESCE duplicates each argument but the last, so nested calls would grow
             // exponentially.
             ExprKind::Coalesce(parts) if !parts.iter().rev().skip(1).any(has_coalesce) => {
-                let (parts, form) = unified(self.scalars(parts)?, expr.ty)?;
-                Some(ArrowEncoding { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
+                let (parts, form) = unify_branches(self.bind_scalars(parts)?, expr.ty)?;
+                Some(BoundExpr { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
             }
-            ExprKind::Distinct { not, args, equal } if compare::operator(*equal).is_some() => match &args[..] {
-                [a, b] => compare::distinct(*not, &self.scalar(a)?, &self.scalar(b)?).map(truth),
+            ExprKind::Distinct { not, args, equal } if compare::arrow_operator(*equal).is_some() => match &args[..] {
+                [a, b] => {
+                    compare::bind_is_distinct(*not, &self.bind_scalar(a)?, &self.bind_scalar(b)?).map(boolean_expr)
+                }
                 _ => None,
             },
-            ExprKind::ScalarArrayOp { func, any, args } => self.bind_array_comparison(*func, *any, args)?.map(truth),
+            ExprKind::ScalarArrayOp { func, any, args } => {
+                self.bind_array_comparison(*func, *any, args)?.map(boolean_expr)
+            }
             ExprKind::Func(_) if let Some((name, document, key)) = jsonb_field(expr) => {
-                let form = form_of(expr.ty)?;
-                Some(ArrowEncoding {
-                    expr: function::call(name, Kernel::JsonbField(key.to_owned()), vec![self.scalar(document)?], form),
+                let form = column_type_of(expr.ty)?;
+                Some(BoundExpr {
+                    expr: function::call(
+                        name,
+                        Kernel::JsonbField(key.to_owned()),
+                        vec![self.bind_scalar(document)?],
+                        form,
+                    ),
                     form,
                 })
             }
-            ExprKind::Func(call) => self.call(call, expr.ty)?,
-            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => return Err(refused("this aggregate")),
+            ExprKind::Func(call) => self.bind_call(call, expr.ty)?,
+            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => {
+                return Err(unsupported_error("this aggregate"));
+            }
             _ => None,
         };
         match native {
@@ -147,8 +162,8 @@ impl Binder<'_> {
         }
     }
 
-    fn logic(&mut self, op: BoolOp, parts: &[Expr]) -> SqlResult<Df> {
-        let mut parts = self.scalars(parts)?.into_iter().map(|part| part.expr);
+    fn bind_bool_op(&mut self, op: BoolOp, parts: &[Expr]) -> SqlResult<Df> {
+        let mut parts = self.bind_scalars(parts)?.into_iter().map(|part| part.expr);
         let first = parts.next().unwrap_or_else(|| lit(true));
         Ok(match op {
             BoolOp::Not => not(first),
@@ -158,80 +173,81 @@ impl Binder<'_> {
     }
 
     /// Binds a reference to a column of this query or of an enclosing one.
-    fn column(&self, var: Var) -> SqlResult<ArrowEncoding> {
-        let at = self.levels.len().checked_sub(1 + var.levels_up).ok_or_else(|| refused("this column"))?;
+    fn bind_column(&self, var: Var) -> SqlResult<BoundExpr> {
+        let at = self.levels.len().checked_sub(1 + var.levels_up).ok_or_else(|| unsupported_error("this column"))?;
         let level = &self.levels[at];
         // A subquery in FROM can only reference its parent's columns through LATERAL, which is not supported.
         if self.levels.get(at + 1).is_some_and(|inner| inner.in_from) {
-            return Err(refused("LATERAL"));
+            return Err(unsupported_error("LATERAL"));
         }
-        let place = usize::try_from(var.attnum - 1).map_err(|_| refused("a whole row or a system column"))?;
+        let place = usize::try_from(var.attnum - 1).map_err(|_| unsupported_error("a whole row or a system column"))?;
         let encoded = match level.grouped {
             false => level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned(),
             // After grouping, only the columns that the aggregation outputs can be read.
             true => {
                 let local_var = Var { levels_up: 0, ..var };
-                let computed = level.done.iter().find(|(computed, _)| computed.kind == ExprKind::Var(local_var));
+                let computed =
+                    level.computed_exprs.iter().find(|(computed, _)| computed.kind == ExprKind::Var(local_var));
                 computed.map(|(_, encoded)| encoded.clone())
             }
         };
-        let encoded = encoded.ok_or_else(|| refused("this column"))?;
+        let encoded = encoded.ok_or_else(|| unsupported_error("this column"))?;
         if var.levels_up == 0 {
             return Ok(encoded);
         }
         match encoded.expr {
             Df::Column(column) => {
                 let field = super::encoding::field(&column.name, encoded.form);
-                Ok(ArrowEncoding { expr: Df::OuterReferenceColumn(field, column), form: encoded.form })
+                Ok(BoundExpr { expr: Df::OuterReferenceColumn(field, column), form: encoded.form })
             }
-            _ => Err(refused("this column of an outer query")),
+            _ => Err(unsupported_error("this column of an outer query")),
         }
     }
 
-    fn case(&mut self, case: &tree::Case, oid: u32) -> SqlResult<ArrowEncoding> {
-        let operand = case.arg.as_deref().map(|operand| self.scalar(operand)).transpose()?;
+    fn bind_case(&mut self, case: &tree::Case, oid: u32) -> SqlResult<BoundExpr> {
+        let operand = case.arg.as_deref().map(|operand| self.bind_scalar(operand)).transpose()?;
         let has_operand = operand.is_some();
-        self.cases.extend(operand);
-        let conditions: SqlResult<Vec<ArrowEncoding>> = case.whens.iter().map(|(when, _)| self.scalar(when)).collect();
+        self.case_operands.extend(operand);
+        let conditions: SqlResult<Vec<BoundExpr>> = case.whens.iter().map(|(when, _)| self.bind_scalar(when)).collect();
         if has_operand {
-            self.cases.pop();
+            self.case_operands.pop();
         }
         let results = case.whens.iter().map(|(_, then)| then).chain([&*case.default]);
-        let results = results.map(|result| self.scalar(result)).collect::<SqlResult<Vec<_>>>()?;
-        let (mut results, form) = unified(results, oid)?;
-        let default = results.pop().ok_or_else(|| refused("an empty CASE"))?;
+        let results = results.map(|result| self.bind_scalar(result)).collect::<SqlResult<Vec<_>>>()?;
+        let (mut results, form) = unify_branches(results, oid)?;
+        let default = results.pop().ok_or_else(|| unsupported_error("an empty CASE"))?;
         let mut branches = conditions?.into_iter().zip(results);
-        let (first, then) = branches.next().ok_or_else(|| refused("an empty CASE"))?;
+        let (first, then) = branches.next().ok_or_else(|| unsupported_error("an empty CASE"))?;
         let mut built = when(first.expr, then.expr);
         for (condition, then) in branches {
             built = built.when(condition.expr, then.expr);
         }
-        Ok(ArrowEncoding { expr: built.otherwise(default.expr).map_err(from_datafusion)?, form })
+        Ok(BoundExpr { expr: built.otherwise(default.expr).map_err(from_datafusion)?, form })
     }
 
     /// Binds `x = ANY (list)` and `x <> ALL (list)`, where the list is an array constructor or a constant.
     fn bind_array_comparison(&mut self, function: u32, any: bool, args: &[Expr]) -> SqlResult<Option<Df>> {
-        let negated = match (compare::operator(function), any) {
+        let negated = match (compare::arrow_operator(function), any) {
             (Some(Operator::Eq), true) => false,
             (Some(Operator::NotEq), false) => true,
             _ => return Ok(None),
         };
         let [value, list] = args else { return Ok(None) };
-        let items: Vec<ArrowEncoding> = match &list.kind {
-            ExprKind::Array { elements, multidims: false, .. } => self.scalars(elements)?,
+        let items: Vec<BoundExpr> = match &list.kind {
+            ExprKind::Array { elements, multidims: false, .. } => self.bind_scalars(elements)?,
             ExprKind::Const(Value::Array(array)) => {
                 let Some(element) = pg::types::row(list.ty).map(|row| row.elem) else { return Ok(None) };
                 let constant =
-                    |item: &Option<Value>| ArrowEncoding::constant(item.as_ref().unwrap_or(&Value::Null), element);
+                    |item: &Option<Value>| BoundExpr::constant(item.as_ref().unwrap_or(&Value::Null), element);
                 array.values.iter().map(constant).collect::<SqlResult<_>>()?
             }
             _ => return Ok(None),
         };
-        let value = self.scalar(value)?;
+        let value = self.bind_scalar(value)?;
         let mut side = None;
         let mut list = Vec::with_capacity(items.len());
         for item in &items {
-            let Some((left, right)) = compare::equality_pair(&value, item) else { return Ok(None) };
+            let Some((left, right)) = compare::equality_operands(&value, item) else { return Ok(None) };
             // Each list item may need the tested value cast to a different type. DataFusion's IN list has only one
             // tested expression, so give up unless all items need the same cast.
             if side.get_or_insert_with(|| left.clone()) != &left {
@@ -244,39 +260,41 @@ impl Binder<'_> {
     }
 
     /// Binds a function call as a vectorised DataFusion expression; `None` if it must be evaluated row by row instead.
-    fn call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<ArrowEncoding>> {
+    fn bind_call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<BoundExpr>> {
         if tree::function(call.oid).is_none() {
-            self.activate_names();
+            self.install_catalog();
         }
         let Some(function) = tree::function(call.oid).filter(|function| !function.asks) else { return Ok(None) };
         if call.retset {
-            return Err(refused("a set in an expression"));
+            return Err(unsupported_error("a set in an expression"));
         }
         if let (Some(distance), [a, b]) = (pg::extensions::distance(function.body), &call.args[..])
             && [a, b].iter().all(|operand| pg::types::is_of_extension(operand.ty))
         {
             let form = PgType::Float8.plain();
-            let expr = function::call(function.body, Kernel::Distance(distance), self.scalars(&call.args)?, form);
-            return Ok(Some(ArrowEncoding { expr, form }));
+            let expr = function::call(function.body, Kernel::Distance(distance), self.bind_scalars(&call.args)?, form);
+            return Ok(Some(BoundExpr { expr, form }));
         }
         // The interpreter compares collated texts without computing their keys.
         if pg::collation::Collator::of_comparison(call).is_some() {
             return Ok(None);
         }
-        if let ([a, b], Some(operator)) = (&call.args[..], compare::operator(call.oid)) {
-            return Ok(compare::compared(operator, &self.scalar(a)?, &self.scalar(b)?).map(truth));
+        if let ([a, b], Some(operator)) = (&call.args[..], compare::arrow_operator(call.oid)) {
+            return Ok(
+                compare::bind_comparison(operator, &self.bind_scalar(a)?, &self.bind_scalar(b)?).map(boolean_expr)
+            );
         }
         if let (
             "textlike" | "textnlike" | "bpcharlike" | "bpcharnlike" | "texticlike" | "texticnlike",
             [text, pattern],
         ) = (function.body, &call.args[..])
         {
-            return self.like(function.body, text, pattern);
+            return self.bind_like(function.body, text, pattern);
         }
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         if let (true, [inner]) = (is_cast, &call.args[..]) {
-            let inner = self.scalar(inner)?;
-            return Ok(widened(&inner, form_of(oid)?));
+            let inner = self.bind_scalar(inner)?;
+            return Ok(widening_cast(&inner, column_type_of(oid)?));
         }
         let FuncForm::Operator(_) = call.form else { return Ok(None) };
         let operator = match tree::operator(call.oid) {
@@ -288,20 +306,20 @@ impl Binder<'_> {
             _ => return Ok(None),
         };
         let [a, b] = &call.args[..] else { return Ok(None) };
-        let (a, b) = (self.scalar(a)?, self.scalar(b)?);
-        arithmetic(operator, &a, &b, form_of(oid)?)
+        let (a, b) = (self.bind_scalar(a)?, self.bind_scalar(b)?);
+        bind_arithmetic(operator, &a, &b, column_type_of(oid)?)
     }
 
     /// Binds LIKE with a constant pattern as Arrow's LIKE; `None` if it must be evaluated row by row instead. A pattern
     /// that ends in the escape character also gives `None`, because Arrow would not raise PostgreSQL's error for it.
-    fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
+    fn bind_like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<BoundExpr>> {
         let Some(Value::Text(pattern_text)) = pattern.as_const() else { return Ok(None) };
         if pattern_text.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
             || (body.contains("ic") && !pattern_text.is_ascii())
         {
             return Ok(None);
         }
-        let text = self.scalar(text)?;
+        let text = self.bind_scalar(text)?;
         // Arrow's LIKE is not used for ILIKE or for char(n). The trailing blanks of char(n) matter to LIKE, but are not
         // stored.
         if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
@@ -314,7 +332,7 @@ impl Binder<'_> {
             escape_char: None,
             case_insensitive: false,
         };
-        Ok(Some(truth(Df::Like(like))))
+        Ok(Some(boolean_expr(Df::Like(like))))
     }
 }
 
@@ -334,30 +352,30 @@ fn has_coalesce(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, depth| (depth == 0 && matches!(expr.kind, ExprKind::Coalesce(_))).then_some(())).is_some()
 }
 
-fn is_row(oid: u32) -> bool {
+fn is_row_type(oid: u32) -> bool {
     oid == pg::oid::RECORD || pg::types::row(oid).is_some_and(|row| row.kind == b'c')
 }
 
 /// Returns the column type of a value after a binary-compatible cast. A numeric keeps its fixed scale.
-fn relabelled(from: ColumnType, to: ColumnType) -> ColumnType {
+fn relabelled_type(from: ColumnType, to: ColumnType) -> ColumnType {
     let same = from.pg_type == to.pg_type && from.pg_type == PgType::Numeric;
     if same { from } else { to }
 }
 
 /// Returns an Arrow cast to `to` if it is a widening cast that cannot fail.
-fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
+fn widening_cast(inner: &BoundExpr, to: ColumnType) -> Option<BoundExpr> {
     let from = inner.form.pg_type;
-    let cast_to = |form: ColumnType| ArrowEncoding { expr: cast(inner.expr.clone(), data_type(form)), form };
+    let cast_to = |form: ColumnType| BoundExpr { expr: cast(inner.expr.clone(), data_type(form)), form };
     match (from, to.pg_type) {
         (PgType::Int2, PgType::Int4 | PgType::Int8)
         | (PgType::Int4, PgType::Int8)
         | (PgType::Int2 | PgType::Int4 | PgType::Int8, PgType::Float8)
         | (PgType::Float4, PgType::Float8) => Some(cast_to(to)),
         (PgType::Numeric, PgType::Float8) if inner.form.precision_scale()?.0 <= FLOAT_DIGITS => Some(cast_to(to)),
-        (integer, PgType::Numeric) => integer_digits(integer).map(|digits| cast_to(fixed(digits, 0))),
+        (integer, PgType::Numeric) => integer_digits(integer).map(|digits| cast_to(numeric_type(digits, 0))),
         // char(n) is stored without its trailing blanks, which is exactly what the cast removes.
         (PgType::Bpchar, PgType::Text | PgType::Varchar) if inner.form.max_characters().is_some() => {
-            Some(ArrowEncoding { expr: inner.expr.clone(), form: to })
+            Some(BoundExpr { expr: inner.expr.clone(), form: to })
         }
         _ => None,
     }
@@ -365,12 +383,12 @@ fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
 
 /// Binds `+ - * / %` on numbers as a vectorised operation with PostgreSQL's errors; `None` if the interpreter must
 /// evaluate it.
-fn arithmetic(
+fn bind_arithmetic(
     operator: Operator,
-    a: &ArrowEncoding,
-    b: &ArrowEncoding,
+    a: &BoundExpr,
+    b: &BoundExpr,
     result_type: ColumnType,
-) -> SqlResult<Option<ArrowEncoding>> {
+) -> SqlResult<Option<BoundExpr>> {
     let is = |is_wanted: fn(PgType) -> bool| {
         is_wanted(a.form.pg_type) && is_wanted(b.form.pg_type) && is_wanted(result_type.pg_type)
     };
@@ -382,9 +400,9 @@ fn arithmetic(
         };
         match operator {
             Operator::Plus | Operator::Minus if (p - s).max(q - t) + s.max(t) < MAX_PRECISION => {
-                fixed((p - s).max(q - t) + s.max(t) + 1, s.max(t))
+                numeric_type((p - s).max(q - t) + s.max(t) + 1, s.max(t))
             }
-            Operator::Multiply if s + t <= MAX_PRECISION => fixed(p.saturating_add(q).min(MAX_PRECISION), s + t),
+            Operator::Multiply if s + t <= MAX_PRECISION => numeric_type(p.saturating_add(q).min(MAX_PRECISION), s + t),
             // Leave numeric division to the interpreter. PostgreSQL chooses each quotient's scale separately, so no
             // fixed scale fits.
             _ => return Ok(None),
@@ -399,7 +417,7 @@ fn arithmetic(
     } else {
         computed
     };
-    Ok(Some(ArrowEncoding { expr, form }))
+    Ok(Some(BoundExpr { expr, form }))
 }
 
 /// The Arrow type of a row count.

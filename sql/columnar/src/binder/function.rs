@@ -23,7 +23,7 @@ use datafusion::{
 use table::read::arrow_values::{column_of, values_of};
 
 use super::{
-    encoding::{ArrowEncoding, field, is_enum},
+    encoding::{BoundExpr, field, is_enum},
     interpreter::Interpreter,
 };
 use crate::{
@@ -73,7 +73,7 @@ pub(super) enum Kernel {
 }
 
 /// Returns a call of `kernel` whose result has the column type `form`.
-pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, form: ColumnType) -> Df {
+pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<BoundExpr>, form: ColumnType) -> Df {
     let volatility = Volatility::Immutable;
     let signature =
         if arguments.is_empty() { Signature::nullary(volatility) } else { Signature::any(arguments.len(), volatility) };
@@ -83,8 +83,15 @@ pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, fo
         Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
         _ => field("", form),
     };
-    ScalarUDF::new_from_impl(PgFunction { name: name.to_owned(), kernel, forms, form, result_field, signature })
-        .call(exprs)
+    ScalarUDF::new_from_impl(PgFunction {
+        name: name.to_owned(),
+        kernel,
+        argument_types: forms,
+        result_type: form,
+        result_field,
+        signature,
+    })
+    .call(exprs)
 }
 
 /// Whether an expression may raise an error for some row.
@@ -102,8 +109,8 @@ pub fn may_fail(expr: &Df) -> bool {
 struct PgFunction {
     name: String,
     kernel: Kernel,
-    forms: Vec<ColumnType>,
-    form: ColumnType,
+    argument_types: Vec<ColumnType>,
+    result_type: ColumnType,
     result_field: FieldRef,
     signature: Signature,
 }
@@ -116,7 +123,7 @@ impl PgFunction {
             Kernel::Unpack(_, at) => ("", *at),
             _ => ("", 0),
         };
-        (&self.name, detail, &self.forms, self.form)
+        (&self.name, detail, &self.argument_types, self.result_type)
     }
 }
 
@@ -152,7 +159,7 @@ impl ScalarUDFImpl for PgFunction {
         let rows = if one { 1 } else { arguments.number_rows };
         let arrays =
             arguments.args.into_iter().map(|argument| argument.into_array(rows)).collect::<Result<Vec<_>>>()?;
-        let result = self.rows(&arrays, rows).map_err(external)?;
+        let result = self.evaluate_rows(&arrays, rows).map_err(external)?;
         Ok(if one {
             ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
         } else {
@@ -162,25 +169,25 @@ impl ScalarUDFImpl for PgFunction {
 }
 
 impl PgFunction {
-    fn keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
+    fn encode_keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
         let (mut keys, mut key) = (BinaryBuilder::with_capacity(column.len(), column.len() * 8), Vec::new());
-        for value in values_of(&column, self.form)? {
+        for value in values_of(&column, self.result_type)? {
             key.clear();
-            pg::keys::write(self.form.pg_type.oid(), &value, &mut key)?;
+            pg::keys::write(self.result_type.pg_type.oid(), &value, &mut key)?;
             keys.append_option((!value.is_null()).then_some(&key));
         }
         Ok(Arc::new(keys.finish()))
     }
 
-    fn rows(&self, arguments: &[ArrayRef], rows: usize) -> SqlResult<ArrayRef> {
+    fn evaluate_rows(&self, arguments: &[ArrayRef], rows: usize) -> SqlResult<ArrayRef> {
         match &self.kernel {
-            Kernel::Interpret(interpreter) => interpreter.run(arguments, &self.forms, rows, self.form),
+            Kernel::Interpret(interpreter) => interpreter.run(arguments, &self.argument_types, rows, self.result_type),
             Kernel::Distance(distance) => {
                 let pairs = arguments[0].as_binary::<i32>().iter().zip(arguments[1].as_binary::<i32>());
                 let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
                 Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
             }
-            Kernel::JsonbField(key) if self.form.pg_type == PgType::Text => {
+            Kernel::JsonbField(key) if self.result_type.pg_type == PgType::Text => {
                 jsonb::field_texts(arguments[0].as_binary(), key)
             }
             Kernel::JsonbField(key) => Ok(jsonb::fields(arguments[0].as_binary(), key)),
@@ -193,11 +200,11 @@ impl PgFunction {
             Kernel::Scale => Ok(wide_sum::scales(arguments[0].as_binary())),
             Kernel::WideSum => wide_sum::numerics(arguments[0].as_primitive(), arguments[1].as_primitive()),
             Kernel::Same => Ok(Arc::clone(&arguments[0])),
-            Kernel::Convert => column_of([values_of(&arguments[0], self.forms[0])], self.form),
-            Kernel::Key if is_enum(self.form) => {
-                MemoKey::Bytes.apply(&arguments[0], &pg::Zone::utc(), |labels| self.keys(labels))
+            Kernel::Convert => column_of([values_of(&arguments[0], self.argument_types[0])], self.result_type),
+            Kernel::Key if is_enum(self.result_type) => {
+                MemoKey::Bytes.apply(&arguments[0], &pg::Zone::utc(), |labels| self.encode_keys(labels))
             }
-            Kernel::Key => self.keys(Arc::clone(&arguments[0])),
+            Kernel::Key => self.encode_keys(Arc::clone(&arguments[0])),
             Kernel::NullSafe => {
                 let converter = RowConverter::new(vec![SortField::new(arguments[0].data_type().clone())]);
                 pack(&converter.map_err(from_datafusion)?, arguments)

@@ -28,13 +28,13 @@ use pg::{
 
 use super::{
     Binder, column,
-    encoding::{ArrowEncoding, data_type, fixed, form_of},
+    encoding::{BoundExpr, column_type_of, data_type, numeric_type},
     expr::COUNT,
     from_datafusion,
     function::{
         Kernel, {self},
     },
-    refused,
+    unsupported_error,
 };
 use crate::kernel::{Percentile, Summand};
 
@@ -64,52 +64,53 @@ enum AggregatePlan {
 
 impl Binder<'_> {
     /// Adds the query's aggregation to `plan`. Fails with 0A000 if an aggregate has no DataFusion equivalent.
-    pub(super) fn group(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+    pub(super) fn bind_grouping(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
         for item in &query.group {
             let expr = &query.targets[item.target].expr;
-            let value = self.scalar(expr)?;
+            let value = self.bind_scalar(expr)?;
             let name = self.name_for(&value.expr);
             if value.is_its_group_key() {
                 keys.push(group_key(&value, &plan).alias(&name));
             } else {
-                let key = self.name("key");
+                let key = self.unique_name("key");
                 keys.push(value.key()?.alias(key));
                 calls.push(first_value(value.expr, Vec::new()).alias(&name));
             }
-            done.push((expr.clone(), ArrowEncoding { expr: column(&name), form: value.form }));
+            done.push((expr.clone(), BoundExpr { expr: column(&name), form: value.form }));
         }
         let mut found = Vec::new();
         for expr in query.targets.iter().map(|target| &target.expr).chain(&query.having) {
-            leaves(expr, &done, &mut found);
+            collect_group_outputs(expr, &done, &mut found);
         }
         for expr in found {
-            let is_done = |(computed, _): &(Expr, ArrowEncoding)| computed.ty == expr.ty && computed.same(expr);
+            let is_done = |(computed, _): &(Expr, BoundExpr)| computed.ty == expr.ty && computed.same(expr);
             if done.iter().any(is_done) {
                 continue;
             }
             let encoded = match &expr.kind {
                 ExprKind::Agg(aggregate) => {
-                    let bound = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
-                    self.value_of(bound, &mut calls)?
+                    let bound =
+                        self.plan_aggregate(aggregate, expr.ty)?.ok_or_else(|| unsupported_error("this aggregate"))?;
+                    self.add_aggregate(bound, &mut calls)?
                 }
                 // PostgreSQL allows an ungrouped column if its table's primary key is in GROUP BY. All rows of a group
                 // then have the same value, so take the first.
                 _ => {
-                    let value = self.scalar(expr)?;
+                    let value = self.bind_scalar(expr)?;
                     let name = self.name_for(&value.expr);
                     calls.push(first_value(value.expr, Vec::new()).alias(&name));
-                    ArrowEncoding { expr: column(&name), form: value.form }
+                    BoundExpr { expr: column(&name), form: value.form }
                 }
             };
             done.push((expr.clone(), encoded));
         }
         if keys.is_empty() && calls.is_empty() {
-            let name = self.name("count");
+            let name = self.unique_name("count");
             calls.push(expr_fn::count(lit(1_i64)).alias(name));
         }
         let level = self.level();
-        (level.done, level.grouped) = (done, true);
+        (level.computed_exprs, level.grouped) = (done, true);
         // Work around a bug in DataFusion 56: it pushes a condition without columns below an ungrouped aggregate, which
         // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
         let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
@@ -119,17 +120,17 @@ impl Binder<'_> {
     }
 
     /// Appends an aggregate call to `calls`, and returns its output column.
-    fn add_call(&mut self, call: Df, form: ColumnType, calls: &mut Vec<Df>) -> ArrowEncoding {
-        let name = self.name(if let Df::AggregateFunction(call) = &call { call.func.name() } else { "value" });
+    fn add_call(&mut self, call: Df, form: ColumnType, calls: &mut Vec<Df>) -> BoundExpr {
+        let name = self.unique_name(if let Df::AggregateFunction(call) = &call { call.func.name() } else { "value" });
         calls.push(call.alias(&name));
-        ArrowEncoding { expr: column(&name), form }
+        BoundExpr { expr: column(&name), form }
     }
 
     /// Appends to `calls` the DataFusion aggregate calls that one SQL aggregate needs. Returns the expression that
     /// computes the SQL aggregate from their results.
-    fn value_of(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<ArrowEncoding> {
+    fn add_aggregate(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<BoundExpr> {
         let (bigint, numeric) = (PgType::Int8.plain(), PgType::Numeric.plain());
-        let cast_to = |expr, form| ArrowEncoding { expr: cast(expr, data_type(form)), form };
+        let cast_to = |expr, form| BoundExpr { expr: cast(expr, data_type(form)), form };
         Ok(match plan {
             AggregatePlan::Call(call, form) => self.add_call(call, form, calls),
             AggregatePlan::Integer(call, form) => cast_to(self.add_call(call, bigint, calls).expr, form),
@@ -139,20 +140,20 @@ impl Binder<'_> {
             }
             AggregatePlan::WideSum { sum, scale } => {
                 let parts = vec![self.add_call(sum, numeric, calls), self.add_call(scale, PgType::Int2.plain(), calls)];
-                ArrowEncoding { expr: function::call("numeric", Kernel::WideSum, parts, numeric), form: numeric }
+                BoundExpr { expr: function::call("numeric", Kernel::WideSum, parts, numeric), form: numeric }
             }
             AggregatePlan::Average { sum, count } => {
-                let as_numeric = |part: ArrowEncoding| {
-                    if part.form == bigint { cast_to(part.expr, fixed(COUNT_DIGITS, 0)) } else { part }
+                let as_numeric = |part: BoundExpr| {
+                    if part.form == bigint { cast_to(part.expr, numeric_type(COUNT_DIGITS, 0)) } else { part }
                 };
-                let operands = [self.value_of(*sum, calls)?, self.add_call(count, bigint, calls)];
+                let operands = [self.add_aggregate(*sum, calls)?, self.add_call(count, bigint, calls)];
                 self.quotient(operands.map(as_numeric).into())?
             }
         })
     }
 
     /// Divides two numerics with the row-by-row evaluator, so that the quotient has as many digits as in PostgreSQL.
-    fn quotient(&mut self, operands: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
+    fn quotient(&mut self, operands: Vec<BoundExpr>) -> SqlResult<BoundExpr> {
         let operand = |at| eval::column(ColumnId(at), pg::oid::NUMERIC, -1);
         let division = Func {
             oid: DIVISION,
@@ -164,15 +165,15 @@ impl Binder<'_> {
         self.interpret_over(Expr::new(ExprKind::Func(division), pg::oid::NUMERIC), operands)
     }
 
-    fn aggregate(&mut self, aggregate: &Aggref, oid: u32) -> SqlResult<Option<AggregatePlan>> {
+    fn plan_aggregate(&mut self, aggregate: &Aggref, oid: u32) -> SqlResult<Option<AggregatePlan>> {
         let plain = aggregate.levels_up == 0 && !aggregate.variadic && aggregate.args.len() <= 1;
         let name =
             tree::function(aggregate.oid).filter(|candidate| !candidate.asks).map_or("", |function| function.name);
         if !plain || (!aggregate.distinct.is_empty() && name != "count") {
             return Ok(None);
         }
-        let filter = aggregate.filter.as_deref().map(|filter| self.condition(filter)).transpose()?;
-        let argument = aggregate.args.first().map(|argument| self.scalar(argument)).transpose()?;
+        let filter = aggregate.filter.as_deref().map(|filter| self.bind_condition(filter)).transpose()?;
+        let argument = aggregate.args.first().map(|argument| self.bind_scalar(argument)).transpose()?;
         let distinct = !aggregate.distinct.is_empty();
         let call = |function: Arc<AggregateUDF>, argument: Df| {
             let filter = filter.clone().map(Box::new);
@@ -186,8 +187,8 @@ impl Binder<'_> {
             ))
         };
         match aggregate.order.is_empty() {
-            true => native(name, argument, form_of(oid)?, distinct, &call),
-            false => Ok(argument.and_then(|argument| percentile(name, aggregate, &argument, &call))),
+            true => plan_builtin_aggregate(name, argument, column_type_of(oid)?, distinct, &call),
+            false => Ok(argument.and_then(|argument| plan_percentile(name, aggregate, &argument, &call))),
         }
     }
 }
@@ -197,7 +198,7 @@ impl Binder<'_> {
 /// If `input` has unique columns, `value` is wrapped in an identity function, to work around a DataFusion bug.
 /// DataFusion assumes that a unique column of one join side determines all other columns, and so drops sort and group
 /// keys (`findings/datafusion_group_order.sh`).
-pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df {
+pub(super) fn group_key(value: &BoundExpr, input: &LogicalPlanBuilder) -> Df {
     match input.schema().functional_dependencies().is_empty() {
         true => value.expr.clone(),
         false => function::call("same", Kernel::Same, vec![value.clone()], value.form),
@@ -205,9 +206,9 @@ pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df
 }
 
 /// Translates the built-in aggregate `name` to DataFusion aggregate calls; `None` if DataFusion has no equivalent.
-fn native(
+fn plan_builtin_aggregate(
     name: &str,
-    argument: Option<ArrowEncoding>,
+    argument: Option<BoundExpr>,
     result_type: ColumnType,
     distinct: bool,
     call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df,
@@ -224,11 +225,11 @@ fn native(
         "count" => AggregatePlan::Call(call(count_udaf(), argument.expr), result_type),
         "bool_and" | "every" => AggregatePlan::Call(call(bool_and_udaf(), argument.expr), result_type),
         "bool_or" => AggregatePlan::Call(call(bool_or_udaf(), argument.expr), result_type),
-        "sum" => return Ok(sum(&argument, call)),
+        "sum" => return Ok(plan_sum(&argument, call)),
         "avg" if form.pg_type == PgType::Float8 => {
             AggregatePlan::Call(call(avg_udaf(), Summand::function().call(vec![argument.expr])), result_type)
         }
-        "avg" if let Some(sum) = sum(&argument, call) => {
+        "avg" if let Some(sum) = plan_sum(&argument, call) => {
             AggregatePlan::Average { sum: Box::new(sum), count: call(count_udaf(), argument.expr) }
         }
         "min" | "max" => {
@@ -245,10 +246,10 @@ fn native(
 
 /// Plans `percentile_cont` or `percentile_disc`; `None` unless the values are integers or floats and the fraction is a
 /// constant.
-fn percentile(
+fn plan_percentile(
     name: &str,
     aggregate: &Aggref,
-    argument: &ArrowEncoding,
+    argument: &BoundExpr,
     call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df,
 ) -> Option<AggregatePlan> {
     let ("percentile_cont" | "percentile_disc", [fraction], [order]) =
@@ -268,13 +269,13 @@ fn percentile(
     }
 }
 
-fn exact_key(float: &ArrowEncoding) -> Df {
+fn exact_key(float: &BoundExpr) -> Df {
     function::call("exact_float_key", Kernel::ExactFloatKey, vec![float.clone()], PgType::Int8.plain())
 }
 
-fn sum(argument: &ArrowEncoding, call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df) -> Option<AggregatePlan> {
+fn plan_sum(argument: &BoundExpr, call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df) -> Option<AggregatePlan> {
     if argument.form.pg_type != PgType::Numeric || !argument.form.is_opaque() {
-        return sum_of(argument).map(|(summand, form)| AggregatePlan::Call(call(sum_udaf(), summand), form));
+        return sum_operand(argument).map(|(summand, form)| AggregatePlan::Call(call(sum_udaf(), summand), form));
     }
     let decimal = function::call("decimal", Kernel::WideDecimal, vec![argument.clone()], argument.form);
     let scale = function::call("scale", Kernel::Scale, vec![argument.clone()], PgType::Int2.plain());
@@ -282,18 +283,18 @@ fn sum(argument: &ArrowEncoding, call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df) -> 
 }
 
 /// Returns the expression to sum and the column type of the sum; `None` if the type is not supported.
-fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
+fn sum_operand(argument: &BoundExpr) -> Option<(Df, ColumnType)> {
     Some(match argument.form.pg_type {
         PgType::Int2 | PgType::Int4 => (cast(argument.expr.clone(), COUNT), PgType::Int8.plain()),
         PgType::Int8 => {
-            let digits = fixed(BIGINT_SUM_DIGITS, 0);
-            (cast(argument.expr.clone(), data_type(digits)), fixed(MAX_PRECISION, 0))
+            let digits = numeric_type(BIGINT_SUM_DIGITS, 0);
+            (cast(argument.expr.clone(), data_type(digits)), numeric_type(MAX_PRECISION, 0))
         }
         PgType::Numeric => {
             let (_, scale) = argument.form.precision_scale()?;
             (
-                cast(argument.expr.clone(), data_type(fixed(BIGINT_SUM_DIGITS.max(scale), scale))),
-                fixed(MAX_PRECISION, scale),
+                cast(argument.expr.clone(), data_type(numeric_type(BIGINT_SUM_DIGITS.max(scale), scale))),
+                numeric_type(MAX_PRECISION, scale),
             )
         }
         PgType::Float8 => (Summand::function().call(vec![argument.expr.clone()]), PgType::Float8.plain()),
@@ -303,13 +304,13 @@ fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
 
 /// Collects into `found` the parts of `expr` that the aggregation must output: aggregate calls and ungrouped columns.
 /// Subexpressions in `done`, such as group keys, are skipped.
-pub(super) fn leaves<'e>(expr: &'e Expr, done: &[(Expr, ArrowEncoding)], found: &mut Vec<&'e Expr>) {
+pub(super) fn collect_group_outputs<'e>(expr: &'e Expr, done: &[(Expr, BoundExpr)], found: &mut Vec<&'e Expr>) {
     if done.iter().any(|(computed, _)| computed.ty == expr.ty && computed.same(expr)) {
         return;
     }
     match &expr.kind {
         ExprKind::Agg(_) => found.push(expr),
         ExprKind::Var(var) if var.levels_up == 0 => found.push(expr),
-        _ => expr.children().into_iter().for_each(|child| leaves(child, done, found)),
+        _ => expr.children().into_iter().for_each(|child| collect_group_outputs(child, done, found)),
     }
 }

@@ -20,10 +20,10 @@ use table::{
 
 use super::{
     Binder,
-    encoding::{ArrowEncoding, fixed, form_of, is_enum},
+    encoding::{BoundExpr, column_type_of, is_enum, numeric_type},
     expr::jsonb_field,
     function::{self, Kernel},
-    refused,
+    unsupported_error,
 };
 use crate::kernel::memo::MemoKey;
 
@@ -40,7 +40,7 @@ pub(super) struct Interpreter {
     /// The expression's debug text, which serves as its identity: different expressions have different texts.
     pub text: String,
     memo: Option<MemoKey>,
-    names: Arc<AnalyzerCatalog>,
+    catalog: Arc<AnalyzerCatalog>,
     session_snapshot: Arc<SessionSnapshot>,
 }
 
@@ -73,7 +73,7 @@ impl Interpreter {
 
     fn evaluate(&self, mut columns: Vec<Vec<Value>>, rows: usize) -> pg::Result<Vec<Value>> {
         let (mut registers, runtime) =
-            (vec![Value::Null; columns.len()], Runtime::new(&self.session_snapshot, &self.names, &pg::NoHost));
+            (vec![Value::Null; columns.len()], Runtime::new(&self.session_snapshot, &self.catalog, &pg::NoHost));
         let values = (0..rows).map(|at| {
             registers
                 .iter_mut()
@@ -88,7 +88,7 @@ impl Interpreter {
 impl Binder<'_> {
     /// Binds `expr` as one function that the interpreter evaluates row by row. Fails with 0A000 if `expr` needs access
     /// to the session, as user-defined functions do.
-    pub(super) fn interpret(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
+    pub(super) fn interpret(&mut self, expr: &Expr) -> SqlResult<BoundExpr> {
         let mut tree = expr.clone();
         let arguments = self.take_leaves(&mut tree)?;
         self.interpret_over(tree, arguments)
@@ -96,29 +96,31 @@ impl Binder<'_> {
 
     /// Wraps the expression `tree` in a DataFusion function that evaluates it row by row. Column `n` in `tree` stands
     /// for `arguments[n]`.
-    pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
-        self.activate_names();
+    pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<BoundExpr>) -> SqlResult<BoundExpr> {
+        self.install_catalog();
         let (volatility, asks) = tree::behaviour(&tree);
-        if asks || may_call_users(&tree) {
-            return Err(refused("a function that asks the session"));
+        if asks || may_call_user_function(&tree) {
+            return Err(unsupported_error("a function that asks the session"));
         }
         self.reads_settings |= volatility != Volatility::Immutable || has_hidden_call(&tree);
-        let name = name_of(&tree);
+        let name = explain_name(&tree);
         let memo = if let [only] = &arguments[..] { memo_key(&tree, only.form) } else { None };
         let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
-        let form = if is_whole_field { fixed(FIELD_DIGITS, 0) } else { form_of(tree.ty)? };
+        let form = if is_whole_field { numeric_type(FIELD_DIGITS, 0) } else { column_type_of(tree.ty)? };
         let (names, session_snapshot) = (Arc::clone(&self.block.names), Arc::clone(self.session_snapshot));
-        let interpreter =
-            Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, names, session_snapshot };
-        Ok(ArrowEncoding {
-            expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form),
-            form,
-        })
+        let interpreter = Interpreter {
+            text: format!("{tree:?}"),
+            scalar: Scalar::new(tree),
+            memo,
+            catalog: names,
+            session_snapshot,
+        };
+        Ok(BoundExpr { expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form), form })
     }
 
     /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with numbered placeholders. Returns those inputs
     /// as DataFusion expressions in the same order; they become the arguments of the function that interprets `expr`.
-    fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<ArrowEncoding>> {
+    fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<BoundExpr>> {
         // A `CaseTest` node is a placeholder for the operand of an enclosing `CASE x`, array cast or field assignment.
         // If that construct is inside `expr`, the interpreter fills the placeholder, so it is not an input.
         let is_own = |kind: &ExprKind| match kind {
@@ -126,8 +128,8 @@ impl Binder<'_> {
             kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_)),
         };
         let has_own = expr.find(0, &mut |expr, _| is_own(&expr.kind).then_some(())).is_some();
-        if has_own && !self.cases.is_empty() {
-            return Err(refused("such an expression in a CASE"));
+        if has_own && !self.case_operands.is_empty() {
+            return Err(unsupported_error("such an expression in a CASE"));
         }
         let mut leaves: Vec<Expr> = Vec::new();
         expr.each_mut(0, &mut |expr, _| {
@@ -155,12 +157,12 @@ impl Binder<'_> {
             }
             is_leaf
         });
-        leaves.iter().map(|leaf| self.scalar(leaf)).collect()
+        leaves.iter().map(|leaf| self.bind_scalar(leaf)).collect()
     }
 }
 
 /// Returns whether an operator or a domain constraint in `expr` may call a user-defined function.
-fn may_call_users(expr: &Expr) -> bool {
+fn may_call_user_function(expr: &Expr) -> bool {
     let itself = match expr.kind {
         ExprKind::ScalarArrayOp { func: oid, .. }
         | ExprKind::NullIf { equal: oid, .. }
@@ -168,7 +170,7 @@ fn may_call_users(expr: &Expr) -> bool {
         ExprKind::CoerceToDomain(..) => pg::types::is_domain(expr.ty),
         _ => false,
     };
-    itself || expr.children().into_iter().any(may_call_users)
+    itself || expr.children().into_iter().any(may_call_user_function)
 }
 
 /// Returns whether `expr` may call a function that has no `Func` node, such as the operator in `x = ANY (…)`. The
@@ -219,7 +221,7 @@ fn period_of(expr: &Expr) -> Option<MemoKey> {
 }
 
 /// Returns the name that EXPLAIN shows for an interpreted expression.
-fn name_of(expr: &Expr) -> &'static str {
+fn explain_name(expr: &Expr) -> &'static str {
     match &expr.kind {
         ExprKind::Func(call) => tree::function(call.oid).map_or("function", |function| function.name),
         ExprKind::CoerceViaIo(..) => "cast",

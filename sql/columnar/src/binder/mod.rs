@@ -41,7 +41,7 @@ use pg::{
 };
 use planner::plan::ColumnarBlock;
 
-use self::encoding::ArrowEncoding;
+use self::encoding::BoundExpr;
 pub use self::function::may_fail;
 use crate::{failure::from_datafusion, ordered::OrderedSubquery};
 
@@ -72,15 +72,23 @@ pub fn bind(
         });
     });
     let (levels, names, cases, sub) = Default::default();
-    let mut binder = Binder { block, session_snapshot, levels, names, cases, sub, reads_settings: false };
-    let BoundQuery { plan, columns } = binder.query(&query)?;
-    let (plan, columns) = binder.projected(plan.into(), columns)?;
+    let mut binder = Binder {
+        block,
+        session_snapshot,
+        levels,
+        name_counts: names,
+        case_operands: cases,
+        subquery_columns: sub,
+        reads_settings: false,
+    };
+    let BoundQuery { plan, columns } = binder.bind_query(&query)?;
+    let (plan, columns) = binder.add_projection(plan.into(), columns)?;
     let column_types = columns.iter().map(|column| column.form).collect();
     Ok(BoundBlock { plan: plan.build().map_err(from_datafusion)?, column_types, reads_settings: binder.reads_settings })
 }
 
 /// Returns the error (0A000) for a construct that the binder does not support.
-fn refused(description: impl std::fmt::Display) -> SqlError {
+fn unsupported_error(description: impl std::fmt::Display) -> SqlError {
     SqlError::unsupported(format!("{description} over columns"))
 }
 
@@ -89,51 +97,51 @@ struct Binder<'a> {
     block: &'a ColumnarBlock,
     session_snapshot: &'a Arc<SessionSnapshot>,
     /// The enclosing queries of the expression being bound, innermost last.
-    levels: Vec<Level>,
+    levels: Vec<QueryScope>,
     /// How often each base name was used. Column names must be unique in a plan, or DataFusion would confuse them.
-    names: HashMap<String, usize>,
+    name_counts: HashMap<String, usize>,
     /// The operands `x` of the `CASE x WHEN …` expressions that enclose the expression being bound.
-    cases: Vec<ArrowEncoding>,
+    case_operands: Vec<BoundExpr>,
     /// The output columns of the subquery whose ANY or ALL test is being bound.
-    sub: Vec<ArrowEncoding>,
+    subquery_columns: Vec<BoundExpr>,
     /// Whether an expression bound so far may depend on session settings; see [`BoundBlock::reads_settings`].
     reads_settings: bool,
 }
 
 /// The scope of one query level: the columns that its expressions can read.
 #[derive(Default)]
-struct Level {
+struct QueryScope {
     /// The columns of each relation of FROM.
-    relations: Vec<Vec<ArrowEncoding>>,
+    relations: Vec<Vec<BoundExpr>>,
     /// Expressions that plan nodes below have already computed: group keys, aggregates, window functions.
-    done: Vec<(Expr, ArrowEncoding)>,
+    computed_exprs: Vec<(Expr, BoundExpr)>,
     /// Whether GROUP BY has been applied. Expressions can then read only the group keys and aggregates in `done`.
     grouped: bool,
     /// Whether this query is a subquery in FROM.
     in_from: bool,
 }
 
-/// Returns a column name without the `#n` suffix that [`Binder::name`] adds.
-fn stem(name: &str) -> &str {
+/// Returns a column name without the `#n` suffix that [`Binder::unique_name`] adds.
+fn base_name(name: &str) -> &str {
     name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
 }
 
 /// A bound query or subquery: its DataFusion plan, and an expression for each output column.
 struct BoundQuery {
     plan: LogicalPlan,
-    columns: Vec<ArrowEncoding>,
+    columns: Vec<BoundExpr>,
 }
 
 impl Binder<'_> {
     /// Installs the query's functions and types in the thread-local catalog, so that they can be looked up by OID. This
     /// must be repeated after encoding or decoding a value, which resets that catalog.
-    fn activate_names(&self) {
+    fn install_catalog(&self) {
         pg::Runtime::new(self.session_snapshot, &self.block.names, &pg::NoHost).activate();
     }
 
     /// Returns a column name that is unique in the plan: `k`, then `k#2` and so on.
-    fn name(&mut self, like: &str) -> String {
-        let count = self.names.entry(like.to_owned()).or_default();
+    fn unique_name(&mut self, like: &str) -> String {
+        let count = self.name_counts.entry(like.to_owned()).or_default();
         *count += 1;
         if *count == 1 { like.to_owned() } else { format!("{like}#{count}") }
     }
@@ -146,85 +154,86 @@ impl Binder<'_> {
             Df::Cast(cast) => return self.name_for(&cast.expr),
             _ => "",
         };
-        self.name(stem(like))
+        self.unique_name(base_name(like))
     }
 
-    fn level(&mut self) -> &mut Level {
+    fn level(&mut self) -> &mut QueryScope {
         if self.levels.is_empty() {
-            self.levels.push(Level::default());
+            self.levels.push(QueryScope::default());
         }
         let last = self.levels.len() - 1;
         &mut self.levels[last]
     }
 
     /// Projects `plan` to `exprs`, each under a unique name. Returns the new plan and its columns.
-    fn projected(
+    fn add_projection(
         &mut self,
         plan: LogicalPlanBuilder,
-        exprs: Vec<ArrowEncoding>,
-    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        exprs: Vec<BoundExpr>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let mut aliased = Vec::with_capacity(exprs.len());
         let mut columns = Vec::with_capacity(exprs.len());
         for encoded in exprs {
             let name = self.name_for(&encoded.expr);
-            columns.push(ArrowEncoding { expr: column(&name), form: encoded.form });
+            columns.push(BoundExpr { expr: column(&name), form: encoded.form });
             aliased.push(encoded.expr.alias(name));
         }
         // A projection without columns would lose its rows, so add a dummy column.
         if aliased.is_empty() {
-            let name = self.name("row");
+            let name = self.unique_name("row");
             aliased.push(datafusion::logical_expr::lit(true).alias(name));
         }
         Ok((plan.project(aliased).map_err(from_datafusion)?, columns))
     }
 
-    fn query(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        self.with_level(Level::default(), |binder| binder.query_here(query))
+    fn bind_query(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+        self.with_level(QueryScope::default(), |binder| binder.bind_clauses(query))
     }
 
     /// Binds a subquery in FROM, which cannot reference the other FROM items.
-    fn query_in_from(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        self.with_level(Level { in_from: true, ..Level::default() }, |binder| binder.query_here(query))
+    fn bind_from_subquery(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+        self.with_level(QueryScope { in_from: true, ..QueryScope::default() }, |binder| binder.bind_clauses(query))
     }
 
-    fn with_level<T>(&mut self, level: Level, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+    fn with_level<T>(&mut self, level: QueryScope, bind: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.levels.push(level);
         let bound = bind(self);
         self.levels.pop();
         bound
     }
 
-    fn query_here(&mut self, query: &Query) -> SqlResult<BoundQuery> {
+    fn bind_clauses(&mut self, query: &Query) -> SqlResult<BoundQuery> {
         if query.with_ties || !query.grouping_sets.is_empty() || query.has_target_srfs() {
-            return Err(refused("such a clause"));
+            return Err(unsupported_error("such a clause"));
         }
         if pg::collation::merges_texts(query) {
-            return Err(refused("grouping under a nondeterministic collation"));
+            return Err(unsupported_error("grouping under a nondeterministic collation"));
         }
         let mut plan = match &query.set_op {
-            Some(op) => self.set_operation(query, op)?,
-            None => self.from(query)?,
+            Some(op) => self.bind_set_query(query, op)?,
+            None => self.bind_from(query)?,
         };
         if let Some(filter) = &query.filter {
-            plan = plan.filter(self.condition(filter)?).map_err(from_datafusion)?;
+            plan = plan.filter(self.bind_condition(filter)?).map_err(from_datafusion)?;
         }
         if query.grouped {
-            plan = self.group(query, plan)?;
+            plan = self.bind_grouping(query, plan)?;
         }
         if let Some(having) = &query.having {
-            plan = plan.filter(self.condition(having)?).map_err(from_datafusion)?;
+            plan = plan.filter(self.bind_condition(having)?).map_err(from_datafusion)?;
         }
-        let plan = self.windows(query, plan)?;
-        let targets = query.targets.iter().map(|target| self.scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
-        let (mut plan, mut columns) = self.projected(plan, targets)?;
+        let plan = self.bind_windows(query, plan)?;
+        let targets =
+            query.targets.iter().map(|target| self.bind_scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
+        let (mut plan, mut columns) = self.add_projection(plan, targets)?;
         if query.distinct_on {
-            (plan, columns) = self.distinct_on(query, plan, columns)?;
+            (plan, columns) = self.bind_distinct_on(query, plan, columns)?;
         } else if !query.distinct.is_empty() {
             let is_key = |at| query.distinct.iter().any(|item| item.target == at);
-            (plan, columns) = self.distinct_with(plan, columns, is_key, Vec::new())?;
+            (plan, columns) = self.group_by_columns(plan, columns, is_key, Vec::new())?;
         }
-        plan = self.sorted(query, plan, &columns)?;
-        let (skip, fetch) = (count(query.offset.as_ref())?, count(query.limit.as_ref())?);
+        plan = self.add_sort(query, plan, &columns)?;
+        let (skip, fetch) = (constant_limit(query.offset.as_ref())?, constant_limit(query.limit.as_ref())?);
         if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(from_datafusion)?;
         }
@@ -237,11 +246,11 @@ impl Binder<'_> {
     }
 
     /// Adds the sort for the query's ORDER BY to `plan`, if it has one.
-    fn sorted(
+    fn add_sort(
         &mut self,
         query: &Query,
         plan: LogicalPlanBuilder,
-        columns: &[ArrowEncoding],
+        columns: &[BoundExpr],
     ) -> SqlResult<LogicalPlanBuilder> {
         if query.sort.is_empty() {
             return Ok(plan);
@@ -249,18 +258,19 @@ impl Binder<'_> {
         let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
-        match count(query.limit.as_ref())?.is_none() && self.level().in_from {
+        match constant_limit(query.limit.as_ref())?.is_none() && self.level().in_from {
             true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),
             false => Ok(plan),
         }
     }
 
     /// Returns the sort key for an item of `query`, whose target has been bound to `value`.
-    fn sort_key(&mut self, query: &Query, item: &SortGroup, value: &ArrowEncoding) -> SqlResult<SortExpr> {
-        let descends = pg::tree::descends(item.operator).ok_or_else(|| refused("an order by this operator"))?;
+    fn sort_key(&mut self, query: &Query, item: &SortGroup, value: &BoundExpr) -> SqlResult<SortExpr> {
+        let descends =
+            pg::tree::descends(item.operator).ok_or_else(|| unsupported_error("an order by this operator"))?;
         let (mut value, target) = (value.clone(), &query.targets[item.target].expr);
         if let Some(collator) = pg::collation::Collator::of_item(item) {
-            self.activate_names();
+            self.install_catalog();
             let texts = pg::eval::column(pg::eval::ColumnId(0), target.ty, target.typmod);
             value = self.interpret_over(collator.key_of(texts), vec![value])?;
         }
@@ -269,13 +279,13 @@ impl Binder<'_> {
 }
 
 /// Returns the value of a constant LIMIT or OFFSET; `None` if it is NULL or absent.
-fn count(expr: Option<&Expr>) -> SqlResult<Option<usize>> {
+fn constant_limit(expr: Option<&Expr>) -> SqlResult<Option<usize>> {
     match expr.map(Expr::as_const) {
         None | Some(Some(Value::Null)) => Ok(None),
         Some(value) => value
             .and_then(|value| usize::try_from(value.as_i64()?).ok())
             .map(Some)
-            .ok_or_else(|| refused("such a LIMIT")),
+            .ok_or_else(|| unsupported_error("such a LIMIT")),
     }
 }
 

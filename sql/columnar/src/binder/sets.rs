@@ -21,56 +21,57 @@ use pg::tree::{Query, SetKind, SetOp, SetTree};
 
 use super::{
     Binder, BoundQuery, column,
-    encoding::{ArrowEncoding, form_of, unified},
+    encoding::{BoundExpr, column_type_of, unify_branches},
     from_datafusion,
     function::{self, Kernel},
     group::group_key,
-    refused,
+    unsupported_error,
 };
 
 impl Binder<'_> {
     /// Binds a UNION, INTERSECT or EXCEPT. As in PostgreSQL, the analysed target list refers to the columns of the
     /// leftmost input. So the operation's result is put in scope in place of that input.
-    pub(super) fn set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
-        let BoundQuery { plan, columns } = self.set(query, op)?;
+    pub(super) fn bind_set_query(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
+        let BoundQuery { plan, columns } = self.bind_set_operation(query, op)?;
         let mut relations = vec![Vec::new(); query.relations.len()];
         relations[op.left.leftmost()] = columns;
         self.level().relations = relations;
         Ok(LogicalPlanBuilder::from(plan))
     }
 
-    fn part(&mut self, query: &Query, part: &SetTree) -> SqlResult<BoundQuery> {
+    fn bind_set_input(&mut self, query: &Query, part: &SetTree) -> SqlResult<BoundQuery> {
         match part {
-            SetTree::Op(op) => self.set(query, op),
+            SetTree::Op(op) => self.bind_set_operation(query, op),
             SetTree::Leaf(at) => {
-                let subquery = query.relations[*at].subquery.as_ref().ok_or_else(|| refused("this set operation"))?;
-                self.query_in_from(subquery)
+                let subquery =
+                    query.relations[*at].subquery.as_ref().ok_or_else(|| unsupported_error("this set operation"))?;
+                self.bind_from_subquery(subquery)
             }
         }
     }
 
-    fn set(&mut self, query: &Query, op: &SetOp) -> SqlResult<BoundQuery> {
+    fn bind_set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<BoundQuery> {
         if op.work.is_some() {
-            return Err(refused("a recursive query"));
+            return Err(unsupported_error("a recursive query"));
         }
-        let (left, right) = (self.part(query, &op.left)?, self.part(query, &op.right)?);
+        let (left, right) = (self.bind_set_input(query, &op.left)?, self.bind_set_input(query, &op.right)?);
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
         for ((a, b), (oid, _)) in
             left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
         {
             // Both inputs already have the column types of the outermost set operation.
             let (pair, _) =
-                unified(vec![a.in_form(storage_type(&a, *oid)?), b.in_form(storage_type(&b, *oid)?)], *oid)?;
+                unify_branches(vec![a.in_form(storage_type(&a, *oid)?), b.in_form(storage_type(&b, *oid)?)], *oid)?;
             let mut pair = pair.into_iter();
             lefts.extend(pair.next());
             rights.extend(pair.next());
         }
         // Add a boolean column that is false for rows of the left input and true for those of the right.
-        let from = |side: bool| ArrowEncoding { expr: lit(side), form: PgType::Bool.plain() };
+        let from = |side: bool| BoundExpr { expr: lit(side), form: PgType::Bool.plain() };
         let names: Vec<String> = lefts.iter().map(|encoded| self.name_for(&encoded.expr)).collect();
-        let names = [names, vec![self.name("side")]].concat();
+        let names = [names, vec![self.unique_name("side")]].concat();
         let forms: Vec<_> = lefts.iter().map(|encoded| encoded.form).collect();
-        let side = |plan, columns: Vec<ArrowEncoding>, right: bool| {
+        let side = |plan, columns: Vec<BoundExpr>, right: bool| {
             let aliased = columns.into_iter().chain([from(right)]).zip(&names);
             LogicalPlanBuilder::from(plan)
                 .project(aliased.map(|(encoded, name)| encoded.expr.alias(name)))
@@ -78,24 +79,24 @@ impl Binder<'_> {
         };
         let (left, right) = (side(left.plan, lefts, false)?, side(right.plan, rights, true)?);
         let rows = left.union(right.build().map_err(from_datafusion)?).map_err(from_datafusion)?;
-        let columns: Vec<ArrowEncoding> =
-            names.iter().zip(forms).map(|(name, form)| ArrowEncoding { expr: column(name), form }).collect();
+        let columns: Vec<BoundExpr> =
+            names.iter().zip(forms).map(|(name, form)| BoundExpr { expr: column(name), form }).collect();
         let side = column(&names[columns.len()]);
         let (plan, columns) = match (op.kind, op.all) {
-            (SetKind::Union, true) => self.projected(rows, columns)?,
-            (SetKind::Union, false) => self.distinct(rows, columns)?,
-            (_, true) => return Err(refused("INTERSECT ALL and EXCEPT ALL")),
+            (SetKind::Union, true) => self.add_projection(rows, columns)?,
+            (SetKind::Union, false) => self.add_distinct(rows, columns)?,
+            (_, true) => return Err(unsupported_error("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
-                let (first, last) = (self.name("side"), self.name("side"));
+                let (first, last) = (self.unique_name("side"), self.unique_name("side"));
                 // Each row is tagged with a boolean `side`: false if it comes from the left input, true from the right.
                 // So the `min` and `max` of `side` over equal rows tell which inputs contain that row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
-                let (rows, columns) = self.distinct_with(rows, columns, |_| true, calls)?;
+                let (rows, columns) = self.group_by_columns(rows, columns, |_| true, calls)?;
                 let condition = match kind {
                     SetKind::Except => datafusion::logical_expr::not(column(&last)),
                     _ => column(&last).and(datafusion::logical_expr::not(column(&first))),
                 };
-                self.projected(rows.filter(condition).map_err(from_datafusion)?, columns)?
+                self.add_projection(rows.filter(condition).map_err(from_datafusion)?, columns)?
             }
         };
         Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
@@ -103,12 +104,12 @@ impl Binder<'_> {
 
     /// Binds DISTINCT ON without a sort. Each row is packed into bytes that start with its sort keys, so `min` over a
     /// group yields the group's first row.
-    pub(super) fn distinct_on(
+    pub(super) fn bind_distinct_on(
         &mut self,
         query: &Query,
         plan: LogicalPlanBuilder,
-        columns: Vec<ArrowEncoding>,
-    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+        columns: Vec<BoundExpr>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let mut parts = Vec::new();
         for item in query.sort.iter().filter(|item| query.distinct.iter().all(|key| key.target != item.target)) {
             let key = self.sort_key(query, item, &columns[item.target])?;
@@ -126,18 +127,17 @@ impl Binder<'_> {
         let converter = Arc::new(
             RowConverter::new(fields.collect::<Result<_, _>>().map_err(from_datafusion)?).map_err(from_datafusion)?,
         );
-        let bytes = |expr| ArrowEncoding { expr, form: PgType::Bytea.plain() };
+        let bytes = |expr| BoundExpr { expr, form: PgType::Bytea.plain() };
         let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
         let row = function::call("pack", Kernel::Pack(Arc::clone(&converter)), parts, PgType::Bytea.plain());
         let (keys, first) =
-            (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
-        let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
-        let unpack = |(at, part): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at)
-        {
+            (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.unique_name("first"));
+        let (plan, keys) = self.group_by_columns(plan, keys, |_| true, vec![min(row).alias(&first)])?;
+        let unpack = |(at, part): (usize, &BoundExpr)| match query.distinct.iter().position(|key| key.target == at) {
             // For a DISTINCT ON key, output the aggregation's group key directly, not its copy in the packed row.
             // DataFusion can then push a filter on this column below the aggregation.
             Some(key) if part.is_its_group_key() => keys[key].clone(),
-            _ => ArrowEncoding {
+            _ => BoundExpr {
                 expr: function::call(
                     "unpack",
                     Kernel::Unpack(Arc::clone(&converter), places[at]),
@@ -147,27 +147,27 @@ impl Binder<'_> {
                 form: part.form,
             },
         };
-        self.projected(plan, columns.iter().enumerate().map(unpack).collect())
+        self.add_projection(plan, columns.iter().enumerate().map(unpack).collect())
     }
 
     /// Keeps one row of each set of rows that are equal in `columns`.
-    pub(super) fn distinct(
+    pub(super) fn add_distinct(
         &mut self,
         plan: LogicalPlanBuilder,
-        columns: Vec<ArrowEncoding>,
-    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
-        self.distinct_with(plan, columns, |_| true, Vec::new())
+        columns: Vec<BoundExpr>,
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
+        self.group_by_columns(plan, columns, |_| true, Vec::new())
     }
 
     /// Groups the rows by the columns whose positions `is_key` accepts. The other columns take the group's first value,
     /// and the aggregates `calls` are computed for each group.
-    pub(super) fn distinct_with(
+    pub(super) fn group_by_columns(
         &mut self,
         plan: LogicalPlanBuilder,
-        columns: Vec<ArrowEncoding>,
+        columns: Vec<BoundExpr>,
         is_key: impl Fn(usize) -> bool,
         mut calls: Vec<Df>,
-    ) -> SqlResult<(LogicalPlanBuilder, Vec<ArrowEncoding>)> {
+    ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let (mut keys, mut out) = (Vec::new(), Vec::new());
         for (at, encoded) in columns.into_iter().enumerate() {
             let name = self.name_for(&encoded.expr);
@@ -178,11 +178,11 @@ impl Binder<'_> {
             } else {
                 // Equal values may differ in representation (1.0 and 1.00), so group by the key and output the first
                 // value.
-                let key = self.name("key");
+                let key = self.unique_name("key");
                 keys.push(encoded.key()?.alias(key));
                 calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
             }
-            out.push(ArrowEncoding { expr: column(&name), form: encoded.form });
+            out.push(BoundExpr { expr: column(&name), form: encoded.form });
         }
         Ok((plan.aggregate(keys, calls).map_err(from_datafusion)?, out))
     }
@@ -190,7 +190,7 @@ impl Binder<'_> {
 
 /// Returns the column type for storing `encoded` as a value of the type `oid`. If `encoded` already has that type, its
 /// type modifiers, such as a numeric's scale, are kept.
-fn storage_type(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
-    let plain = form_of(oid)?;
+fn storage_type(encoded: &BoundExpr, oid: u32) -> SqlResult<ColumnType> {
+    let plain = column_type_of(oid)?;
     Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })
 }

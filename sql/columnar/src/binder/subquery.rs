@@ -13,7 +13,7 @@ use datafusion::{
 };
 use pg::tree::{Expr, ExprKind, SubLink, SubLinkKind};
 
-use super::{Binder, BoundQuery, compare, encoding::ArrowEncoding, from_datafusion, group::group_key, refused};
+use super::{Binder, BoundQuery, compare, encoding::BoundExpr, from_datafusion, group::group_key, unsupported_error};
 
 fn subquery(plan: LogicalPlan) -> Subquery {
     let outer_ref_columns = plan.all_out_ref_exprs();
@@ -26,10 +26,10 @@ fn exists(plan: LogicalPlan, negated: bool) -> Df {
 
 impl Binder<'_> {
     /// Binds an IN or ANY subquery in a filter as EXISTS; `None` for other kinds of subquery.
-    pub(super) fn included(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+    pub(super) fn bind_semi_join(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         match link.kind {
             SubLinkKind::Any => {
-                let (rows, test) = self.tested(link)?;
+                let (rows, test) = self.bind_any_subquery(link)?;
                 let rows = LogicalPlanBuilder::from(rows.plan).filter(test).and_then(LogicalPlanBuilder::build);
                 Ok(Some(exists(rows.map_err(from_datafusion)?, false)))
             }
@@ -38,16 +38,16 @@ impl Binder<'_> {
     }
 
     /// Binds NOT EXISTS, NOT IN or NOT ANY in a filter; `None` for other kinds of subquery.
-    pub(super) fn excluded(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+    pub(super) fn bind_anti_join(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         match link.kind {
-            SubLinkKind::Exists => Ok(Some(exists(self.query(&link.query)?.plan, true))),
+            SubLinkKind::Exists => Ok(Some(exists(self.bind_query(&link.query)?.plan, true))),
             SubLinkKind::Any => {
-                if let Some(condition) = self.not_in(link)? {
+                if let Some(condition) = self.bind_not_in(link)? {
                     return Ok(Some(condition));
                 }
                 // NOT ANY is true only if the test is FALSE for every row, so rewrite it as NOT EXISTS (… test IS NOT
                 // FALSE).
-                let (rows, test) = self.tested(link)?;
+                let (rows, test) = self.bind_any_subquery(link)?;
                 let rows = LogicalPlanBuilder::from(rows.plan).filter(Df::IsNotFalse(Box::new(test)));
                 Ok(Some(exists(rows.and_then(LogicalPlanBuilder::build).map_err(from_datafusion)?, true)))
             }
@@ -56,9 +56,9 @@ impl Binder<'_> {
     }
 
     /// Binds `x NOT IN (SELECT y …)`, for which DataFusion has a null-aware anti join.
-    fn not_in(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
+    fn bind_not_in(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         let Some(Expr { kind: ExprKind::Func(call), .. }) = &link.test else { return Ok(None) };
-        let (Some(Operator::Eq), [left, right]) = (compare::operator(call.oid), &call.args[..]) else {
+        let (Some(Operator::Eq), [left, right]) = (compare::arrow_operator(call.oid), &call.args[..]) else {
             return Ok(None);
         };
         if left.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubColumn(_)).then_some(())).is_some()
@@ -66,12 +66,12 @@ impl Binder<'_> {
         {
             return Ok(None);
         }
-        let left = self.scalar(left)?;
-        let BoundQuery { plan, columns } = self.query(&link.query)?;
-        let before = std::mem::replace(&mut self.sub, columns);
-        let right = self.scalar(right);
-        self.sub = before;
-        let Some((left, right)) = compare::equality_pair(&left, &right?) else { return Ok(None) };
+        let left = self.bind_scalar(left)?;
+        let BoundQuery { plan, columns } = self.bind_query(&link.query)?;
+        let before = std::mem::replace(&mut self.subquery_columns, columns);
+        let right = self.bind_scalar(right);
+        self.subquery_columns = before;
+        let Some((left, right)) = compare::equality_operands(&left, &right?) else { return Ok(None) };
         let name = self.name_for(&right);
         let plan = LogicalPlanBuilder::from(plan).project([right.alias(name)]).and_then(LogicalPlanBuilder::build);
         let subquery = subquery(plan.map_err(from_datafusion)?);
@@ -79,32 +79,34 @@ impl Binder<'_> {
     }
 
     /// Binds an ANY subquery and its per-row test, which reads the subquery's columns and those of the outer query.
-    fn tested(&mut self, link: &SubLink) -> SqlResult<(BoundQuery, Df)> {
-        let Some(test) = &link.test else { return Err(refused("a subquery without a test")) };
-        let source = self.query(&link.query)?;
+    fn bind_any_subquery(&mut self, link: &SubLink) -> SqlResult<(BoundQuery, Df)> {
+        let Some(test) = &link.test else { return Err(unsupported_error("a subquery without a test")) };
+        let source = self.bind_query(&link.query)?;
         let mut test = test.clone();
         test.raise(1);
-        let before = std::mem::replace(&mut self.sub, source.columns.clone());
-        let test = self.with_level(super::Level::default(), |binder| binder.scalar(&test));
-        self.sub = before;
+        let before = std::mem::replace(&mut self.subquery_columns, source.columns.clone());
+        let test = self.with_level(super::QueryScope::default(), |binder| binder.bind_scalar(&test));
+        self.subquery_columns = before;
         Ok((source, test?.expr))
     }
 
     /// Binds an EXISTS or scalar subquery as a value expression. Fails with 0A000 for other kinds of subquery.
-    pub(super) fn subquery(&mut self, link: &SubLink) -> SqlResult<ArrowEncoding> {
-        let truth = |expr: Df| ArrowEncoding { expr, form: PgType::Bool.plain() };
+    pub(super) fn bind_sublink(&mut self, link: &SubLink) -> SqlResult<BoundExpr> {
+        let truth = |expr: Df| BoundExpr { expr, form: PgType::Bool.plain() };
         match link.kind {
-            SubLinkKind::Exists => Ok(truth(exists(self.query(&link.query)?.plan, false))),
+            SubLinkKind::Exists => Ok(truth(exists(self.bind_query(&link.query)?.plan, false))),
             SubLinkKind::Expr => {
-                let source = self.query(&link.query)?;
-                let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
+                let source = self.bind_query(&link.query)?;
+                let [value] = &source.columns[..] else {
+                    return Err(unsupported_error("a subquery of several columns"));
+                };
                 let form = value.form;
                 // DataFusion may rewrite the subquery as a join and group by the subquery's value. `group_key` protects
                 // that value from a DataFusion bug that drops sort and group keys.
-                let value = ArrowEncoding { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
-                Ok(ArrowEncoding { expr: group_key(&value, &source.plan.into()), form })
+                let value = BoundExpr { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
+                Ok(BoundExpr { expr: group_key(&value, &source.plan.into()), form })
             }
-            _ => Err(refused("this subquery")),
+            _ => Err(unsupported_error("this subquery")),
         }
     }
 }

@@ -32,14 +32,14 @@ use pg::tree::{
 
 use super::{
     Binder, column,
-    encoding::{ArrowEncoding, data_type, fixed, form_of},
-    from_datafusion, refused,
+    encoding::{BoundExpr, column_type_of, data_type, numeric_type},
+    from_datafusion, unsupported_error,
 };
 use crate::kernel::Summand;
 
 impl Binder<'_> {
     /// Adds the query's window functions to `plan` as columns. Fails with 0A000 if one has no DataFusion equivalent.
-    pub(super) fn windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
+    pub(super) fn bind_windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let mut calls: Vec<&Expr> = Vec::new();
         for target in &query.targets {
             target.expr.find(0, &mut |expr, depth| {
@@ -56,13 +56,13 @@ impl Binder<'_> {
         for expr in calls {
             let ExprKind::Window(call) = &expr.kind else { continue };
             let clause = &query.windows[call.winref - 1];
-            let Some((value, form)) = self.window(query, clause, call, form_of(expr.ty)?)? else {
-                return Err(refused("this window function"));
+            let Some((value, form)) = self.bind_window_call(query, clause, call, column_type_of(expr.ty)?)? else {
+                return Err(unsupported_error("this window function"));
             };
             let called = tree::function(call.oid).map_or("window", |function| function.name);
-            let (name, raw_name) = (self.name(called), self.name(called));
+            let (name, raw_name) = (self.unique_name(called), self.unique_name(called));
             window_exprs.push((value.alias(&raw_name), raw_name, name.clone(), form));
-            done.push((expr.clone(), ArrowEncoding { expr: column(&name), form }));
+            done.push((expr.clone(), BoundExpr { expr: column(&name), form }));
         }
         if window_exprs.is_empty() {
             return Ok(plan);
@@ -77,11 +77,11 @@ impl Binder<'_> {
         let typed =
             names.into_iter().map(|(raw_name, name, form)| cast(column(&raw_name), data_type(form)).alias(name));
         let plan = plan.project(before.into_iter().chain(typed)).map_err(from_datafusion)?;
-        self.level().done.extend(done);
+        self.level().computed_exprs.extend(done);
         Ok(plan)
     }
 
-    fn window(
+    fn bind_window_call(
         &mut self,
         query: &Query,
         clause: &WindowClause,
@@ -92,7 +92,7 @@ impl Binder<'_> {
         if call.filter.is_some() || !matches!(call.nulls, tree::NullTreatment::None | tree::NullTreatment::Respect) {
             return Ok(None);
         }
-        let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
+        let arguments = call.args.iter().map(|argument| self.bind_scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
         let name = tree::function(call.oid).filter(|function| !function.asks).map_or("", |function| function.name);
         // `nth_value(x, n)` needs a constant `n` of at least 1. For a smaller `n`, PostgreSQL raises an error, whereas
         // DataFusion counts from the end.
@@ -102,15 +102,17 @@ impl Binder<'_> {
         // Unless the frame starts at UNBOUNDED PRECEDING, DataFusion updates a sum by subtracting the rows that leave
         // the frame. That is inexact for floats.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
-        let Some((fun, args, form)) = definition(name, &arguments, result_type, moves) else { return Ok(None) };
+        let Some((fun, args, form)) = bind_window_function(name, &arguments, result_type, moves) else {
+            return Ok(None);
+        };
         let partition_by = clause
             .partition
             .iter()
-            .map(|item| self.scalar(&query.targets[item.target].expr)?.key())
+            .map(|item| self.bind_scalar(&query.targets[item.target].expr)?.key())
             .collect::<SqlResult<_>>()?;
         let mut order_by = Vec::with_capacity(clause.order.len());
         for item in &clause.order {
-            let value = self.scalar(&query.targets[item.target].expr)?;
+            let value = self.bind_scalar(&query.targets[item.target].expr)?;
             order_by.push(self.sort_key(query, item, &value)?);
         }
         let params = WindowFunctionParams {
@@ -164,14 +166,19 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
     Some(WindowFrame::new_bounds(units, start, end))
 }
 
-type Definition = (WindowFunctionDefinition, Vec<Df>, ColumnType);
+type BoundWindowFunction = (WindowFunctionDefinition, Vec<Df>, ColumnType);
 
 /// Returns DataFusion's equivalent of a window function, its arguments, and the column type of its result.
-fn definition(name: &str, arguments: &[ArrowEncoding], result_type: ColumnType, moves: bool) -> Option<Definition> {
+fn bind_window_function(
+    name: &str,
+    arguments: &[BoundExpr],
+    result_type: ColumnType,
+    moves: bool,
+) -> Option<BoundWindowFunction> {
     let window = |function| WindowFunctionDefinition::WindowUDF(function);
     let aggregate = |function| WindowFunctionDefinition::AggregateUDF(function);
     let first = arguments.first();
-    let is_constant = |encoded: &ArrowEncoding| matches!(encoded.expr, Df::Literal(..)) && !encoded.is_null();
+    let is_constant = |encoded: &BoundExpr| matches!(encoded.expr, Df::Literal(..)) && !encoded.is_null();
     let exprs = || arguments.iter().map(|encoded| encoded.expr.clone()).collect::<Vec<_>>();
     Some(match (name, first) {
         ("row_number", None) => (window(row_number_udwf()), Vec::new(), result_type),
@@ -206,13 +213,13 @@ fn definition(name: &str, arguments: &[ArrowEncoding], result_type: ColumnType, 
                 (aggregate(sum_udaf()), vec![cast(value.expr.clone(), super::expr::COUNT)], result_type)
             }
             PgType::Int8 => {
-                let digits = data_type(fixed(28, 0));
-                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, 0))
+                let digits = data_type(numeric_type(28, 0));
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], numeric_type(MAX_PRECISION, 0))
             }
             PgType::Numeric => {
                 let (_, scale) = value.form.precision_scale()?;
-                let digits = data_type(fixed(28.max(scale), scale));
-                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], fixed(MAX_PRECISION, scale))
+                let digits = data_type(numeric_type(28.max(scale), scale));
+                (aggregate(sum_udaf()), vec![cast(value.expr.clone(), digits)], numeric_type(MAX_PRECISION, scale))
             }
             PgType::Float8 if !moves => (aggregate(sum_udaf()), vec![Summand::function().call(exprs())], result_type),
             _ => return None,

@@ -132,14 +132,14 @@ impl Arithmetic {
 
     fn compute(&self, left: &dyn ArrowDatum, right: &dyn ArrowDatum, result_type: &DataType) -> Result<ArrayRef> {
         match result_type {
-            DataType::Decimal128(_, scale) => decimal(self.op, left, right, *scale),
-            DataType::Float32 | DataType::Float64 => float(self.op, left, right),
-            integer => native(self.op, left, right).map_err(|error| external(to_sql_error(error, integer))),
+            DataType::Decimal128(_, scale) => apply_to_decimals(self.op, left, right, *scale),
+            DataType::Float32 | DataType::Float64 => apply_to_floats(self.op, left, right),
+            integer => apply_arrow_kernel(self.op, left, right).map_err(|error| external(to_sql_error(error, integer))),
         }
     }
 }
 
-fn native(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef, ArrowError> {
+fn apply_arrow_kernel(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef, ArrowError> {
     match op {
         Operator::Plus => numeric::add(left, right),
         Operator::Minus => numeric::sub(left, right),
@@ -162,16 +162,17 @@ fn to_sql_error(error: ArrowError, data_type: &DataType) -> SqlError {
 }
 
 /// Applies `op` to floats. Raises PostgreSQL's errors (see its `float.h`) for overflow, underflow and division by zero.
-fn float(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
+fn apply_to_floats(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) -> Result<ArrayRef> {
     let out_of_range = |way: &str| {
         Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
     };
     let (l, r) = (floats(left), floats(right));
-    let result = native(op, left, right).map_err(|error| external(to_sql_error(error, &DataType::Float64)))?;
+    let result =
+        apply_arrow_kernel(op, left, right).map_err(|error| external(to_sql_error(error, &DataType::Float64)))?;
     let wide = arrow::compute::cast(&result, &DataType::Float64)?;
     let values = wide.as_primitive::<Float64Type>().values().iter().enumerate();
     for (row, value) in values.filter(|(_, value)| !value.is_normal()) {
-        let (Some(a), Some(b)) = (l.at(row), r.at(row)) else { continue };
+        let (Some(a), Some(b)) = (l.get(row), r.get(row)) else { continue };
         if matches!(op, Operator::Divide | Operator::Modulo) && b == 0.0 && !a.is_nan() {
             return Err(external(SqlError::division_by_zero()));
         }
@@ -194,7 +195,7 @@ struct OperandRows<'a, T> {
 }
 
 impl<T> OperandRows<'_, T> {
-    fn at(&self, row: usize) -> Option<T> {
+    fn get(&self, row: usize) -> Option<T> {
         let row = if self.scalar { 0 } else { row };
         (!self.array.is_null(row)).then(|| (self.read)(self.array, row))
     }
@@ -222,8 +223,8 @@ fn scale_of(operand: &dyn ArrowDatum) -> i8 {
 }
 
 /// Applies `op` to numerics. Computes exactly in 256 bits, and fails if a result does not fit a 128-bit decimal.
-fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Result<ArrayRef> {
-    if let Some(array) = narrow_decimal(op, left, right, scale) {
+fn apply_to_decimals(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Result<ArrayRef> {
+    if let Some(array) = decimal_fast_path(op, left, right, scale) {
         return Ok(Arc::new(array.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?));
     }
     let (l, r) = (decimals(left), decimals(right));
@@ -231,7 +232,7 @@ fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i
     let len = if l.scalar { r.array.len() } else { l.array.len() };
     let mut values = Vec::with_capacity(len);
     for row in 0..len {
-        values.push(match (l.at(row), r.at(row)) {
+        values.push(match (l.get(row), r.get(row)) {
             (Some(a), Some(b)) => Some(decimal_value(op, (a, ls), (b, rs), scale).map_err(external)?),
             _ => None,
         });
@@ -242,13 +243,20 @@ fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i
 
 /// The fast path of decimal `+`, `-` and `*`. It applies if the mantissas fit in 64 bits and no rounding is needed, so
 /// the result cannot overflow. Returns `None` otherwise.
-fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Option<Decimal128Array> {
+fn decimal_fast_path(
+    op: Operator,
+    left: &dyn ArrowDatum,
+    right: &dyn ArrowDatum,
+    scale: i8,
+) -> Option<Decimal128Array> {
     let factor = |operand| 10_i64.checked_pow(u32::try_from(scale - scale_of(operand)).ok()?).map(i128::from);
     match op {
-        Operator::Multiply if scale_of(left) + scale_of(right) == scale => each_narrow(left, right, |a, b| a * b),
+        Operator::Multiply if scale_of(left) + scale_of(right) == scale => {
+            map_narrow_mantissas(left, right, |a, b| a * b)
+        }
         Operator::Plus | Operator::Minus => {
             let (of_left, of_right) = (factor(left)?, factor(right)? * if op == Operator::Plus { 1 } else { -1 });
-            each_narrow(left, right, |a, b| a * of_left + b * of_right)
+            map_narrow_mantissas(left, right, |a, b| a * of_left + b * of_right)
         }
         _ => None,
     }
@@ -256,7 +264,7 @@ fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, s
 
 /// Applies `compute` to each pair of mantissas. Returns `None` if a mantissa exceeds 64 bits, or if an operand is the
 /// constant NULL.
-fn each_narrow(
+fn map_narrow_mantissas(
     left: &dyn ArrowDatum,
     right: &dyn ArrowDatum,
     compute: impl Fn(i128, i128) -> i128,
@@ -339,7 +347,7 @@ mod tests {
             let array = |value: i128, scale| Decimal128Array::from(vec![value]).with_precision_and_scale(38, scale).unwrap();
             let scale = result_scale(op, scales.0, scales.1);
             let wide = decimal_value(op, (a, scales.0), (b.into(), scales.1), scale).ok();
-            let got = decimal(op, &array(a, scales.0), &array(b.into(), scales.1), scale).ok();
+            let got = apply_to_decimals(op, &array(a, scales.0), &array(b.into(), scales.1), scale).ok();
             assert_eq!(got.map(|array| array.as_primitive::<Decimal128Type>().value(0)), wide);
         }
     }

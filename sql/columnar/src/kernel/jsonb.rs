@@ -27,12 +27,12 @@ pub fn fields(documents: &BinaryArray, key: &str) -> ArrayRef {
 pub fn field_texts(documents: &BinaryArray, key: &str) -> SqlResult<ArrayRef> {
     let each = documents.iter().map(|document| {
         let value = document.and_then(|document| field(document, key)).filter(|value| *value != b"null");
-        value.map(|value| text(value).ok_or_else(|| SqlError::internal("a jsonb value is malformed"))).transpose()
+        value.map(|value| unquote(value).ok_or_else(|| SqlError::internal("a jsonb value is malformed"))).transpose()
     });
     Ok(Arc::new(StringArray::from_iter(each.collect::<SqlResult<Vec<_>>>()?)))
 }
 
-fn text(value: &[u8]) -> Option<Cow<'_, str>> {
+fn unquote(value: &[u8]) -> Option<Cow<'_, str>> {
     match value {
         [b'"', ..] if value.contains(&b'\\') => serde_json::from_slice::<String>(value).ok().map(Cow::Owned),
         [b'"', plain @ .., b'"'] | plain => std::str::from_utf8(plain).ok().map(Cow::Borrowed),

@@ -54,14 +54,14 @@ impl MemoKey {
         function: impl FnOnce(ArrayRef) -> SqlResult<ArrayRef>,
     ) -> SqlResult<ArrayRef> {
         let (first_rows, class_of_row) = match column.data_type() {
-            DataType::Binary => classify(column.as_binary::<i32>().iter()),
-            DataType::Date32 => classify(column.as_primitive::<Date32Type>().iter().map(|days| match days? {
+            DataType::Binary => deduplicate_keys(column.as_binary::<i32>().iter()),
+            DataType::Date32 => deduplicate_keys(column.as_primitive::<Date32Type>().iter().map(|days| match days? {
                 infinite @ (i32::MIN | i32::MAX) => Some(Err(infinite)),
                 days => Some(Ok(self.period(i64::from(days) * DAY_SECONDS))),
             })),
             DataType::Timestamp(_, has_zone) => {
                 let has_offsets = has_zone.is_some() && *zone != pg::Zone::utc();
-                classify(column.as_primitive::<TimestampMicrosecondType>().iter().map(|micros| match micros? {
+                deduplicate_keys(column.as_primitive::<TimestampMicrosecondType>().iter().map(|micros| match micros? {
                     infinite @ (i64::MIN | i64::MAX) => Some(Err(infinite)),
                     micros => {
                         let seconds = micros.div_euclid(1_000_000);
@@ -81,13 +81,13 @@ impl MemoKey {
         match self {
             MemoKey::Bytes => seconds,
             MemoKey::Seconds(unit) => seconds.div_euclid(unit),
-            MemoKey::Month => month(seconds.div_euclid(DAY_SECONDS)),
+            MemoKey::Month => days_to_months(seconds.div_euclid(DAY_SECONDS)),
         }
     }
 }
 
 /// Converts days since 1970 to months since March of year 0 (Neri and Schneider, "Euclidean Affine Functions", 2022).
-fn month(days: i64) -> i64 {
+fn days_to_months(days: i64) -> i64 {
     let quarter_days = 4 * (days + 719_468) + 3;
     let (century, in_century) = (quarter_days.div_euclid(146_097), quarter_days.rem_euclid(146_097) | 3);
     let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
@@ -95,7 +95,7 @@ fn month(days: i64) -> i64 {
 }
 
 /// Returns the first row of each distinct key, and for each row the index of its key in that list.
-fn classify<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
+fn deduplicate_keys<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
     let (mut seen, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
     let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {
         Some((before, class)) if before == key => class,
@@ -122,7 +122,11 @@ mod tests {
     fn months_are_those_of_the_calendar() {
         for days in (-800_000..-700_000).chain(-30_000..60_000) {
             let date = date32_to_datetime(days).unwrap();
-            assert_eq!(month(days.into()), 12 * i64::from(date.year()) + i64::from(date.month()) - 3, "{date}");
+            assert_eq!(
+                days_to_months(days.into()),
+                12 * i64::from(date.year()) + i64::from(date.month()) - 3,
+                "{date}"
+            );
         }
     }
 }

@@ -73,18 +73,18 @@ impl AggregateUDFImpl for Percentile {
     }
 
     fn accumulator(&self, _arguments: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(GroupKeys { function: self.clone(), keys: Vec::new() }))
+        Ok(Box::new(PercentileAccumulator { function: self.clone(), keys: Vec::new() }))
     }
 }
 
 /// The accumulator of a percentile aggregate, which collects all input values of one group.
 #[derive(Debug)]
-struct GroupKeys {
+struct PercentileAccumulator {
     function: Percentile,
     keys: Vec<i64>,
 }
 
-impl Accumulator for GroupKeys {
+impl Accumulator for PercentileAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.keys.extend(values[0].as_primitive::<Int64Type>().iter().flatten());
         Ok(())

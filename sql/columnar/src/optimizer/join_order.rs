@@ -27,7 +27,7 @@ const MOST_INPUTS: usize = 20;
 struct JoinGraph {
     inputs: Vec<LogicalPlan>,
     equalities: Vec<(Expr, Expr)>,
-    others: Vec<Expr>,
+    other_conditions: Vec<Expr>,
 }
 
 /// Orders the joins of an optimised plan. The result has the same columns and rows.
@@ -35,19 +35,19 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut graph = JoinGraph::default();
     graph.add(&plan);
     if (2..=MOST_INPUTS).contains(&graph.inputs.len())
-        && let Some(ordered) = graph.join(plan.schema().columns())?
+        && let Some(ordered) = graph.join_greedily(plan.schema().columns())?
     {
         return Ok(Transformed::yes(ordered));
     }
     plan.map_subqueries(order)?
         .transform_data(|plan| plan.map_children(order))?
-        .transform_data(smaller_left)?
-        .map_data(merged)
+        .transform_data(put_smaller_input_left)?
+        .map_data(merge_projections)
 }
 
 /// Merges two stacked projections if the lower one only selects columns. This saves planning time: DataFusion's
 /// physical planner spends as long on a projection as on a join.
-fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
+fn merge_projections(plan: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Projection(upper) = &plan
         && let LogicalPlan::Projection(lower) = &*upper.input
         && lower.expr.iter().all(|expr| matches!(expr, Expr::Column(_)))
@@ -63,7 +63,7 @@ fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// Swaps the inputs of an outer, semi or anti join if the right one is smaller. DataFusion hashes the left input.
-fn smaller_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+fn put_smaller_input_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Join(join) = &plan else { return Ok(Transformed::no(plan)) };
     let Some((left, right)) = Estimate::of(&join.left).zip(Estimate::of(&join.right)) else {
         return Ok(Transformed::no(plan));
@@ -85,7 +85,7 @@ fn project(plan: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
     if plan.schema().columns() == columns {
         return Ok(plan);
     }
-    merged(LogicalPlan::Projection(Projection::try_new(
+    merge_projections(LogicalPlan::Projection(Projection::try_new(
         columns.into_iter().map(Expr::Column).collect(),
         Arc::new(plan),
     )?))
@@ -95,13 +95,13 @@ fn reads_only(expr: &Expr, schemas: &[&DFSchema]) -> bool {
     expr.column_refs().into_iter().all(|column| schemas.iter().any(|schema| schema.has_column(column)))
 }
 
-fn can_move(plan: &LogicalPlan) -> bool {
+fn can_reorder(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::Join(join) => {
             join.join_type == JoinType::Inner && join.null_equality == NullEquality::NullEqualsNothing
         }
         LogicalPlan::Projection(projection) => {
-            projection.expr.iter().all(|expr| matches!(expr, Expr::Column(_))) && can_move(&projection.input)
+            projection.expr.iter().all(|expr| matches!(expr, Expr::Column(_))) && can_reorder(&projection.input)
         }
         _ => false,
     }
@@ -109,19 +109,19 @@ fn can_move(plan: &LogicalPlan) -> bool {
 
 impl JoinGraph {
     fn add(&mut self, plan: &LogicalPlan) {
-        if !can_move(plan) {
+        if !can_reorder(plan) {
             return self.inputs.push(plan.clone());
         }
         if let LogicalPlan::Join(join) = plan {
             self.equalities.extend(join.on.iter().cloned());
-            self.others.extend(join.filter.iter().flat_map(split_conjunction).cloned());
+            self.other_conditions.extend(join.filter.iter().flat_map(split_conjunction).cloned());
         }
         plan.inputs().into_iter().for_each(|input| self.add(input));
     }
 
     /// Returns the two operands of an equality as a join key: first the one that reads `left`, then the one that reads
     /// `right`. Returns `None` if the equality does not compare the two inputs.
-    fn key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
+    fn as_join_key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
         let fits = |(left_key, right_key): &(&Expr, &Expr)| {
             reads_only(left_key, &[left.schema()]) && reads_only(right_key, &[right.schema()])
         };
@@ -132,11 +132,11 @@ impl JoinGraph {
     }
 
     fn keys(&self, left: &LogicalPlan, right: &LogicalPlan) -> Vec<(Expr, Expr)> {
-        self.equalities.iter().filter_map(|equality| JoinGraph::key(equality, left, right)).collect()
+        self.equalities.iter().filter_map(|equality| JoinGraph::as_join_key(equality, left, right)).collect()
     }
 
     /// Joins all inputs greedily. Returns `None` if, for example, two inputs have a column of the same name.
-    fn join(mut self, output: Vec<Column>) -> Result<Option<LogicalPlan>> {
+    fn join_greedily(mut self, output: Vec<Column>) -> Result<Option<LogicalPlan>> {
         let inputs = std::mem::take(&mut self.inputs);
         let are_apart = inputs.iter().try_fold(DFSchema::empty(), |all, input| all.join(input.schema())).is_ok();
         let Some(estimates) = inputs.iter().map(Estimate::of).collect::<Option<Vec<_>>>().filter(|_| are_apart) else {
@@ -154,7 +154,7 @@ impl JoinGraph {
             let estimate = of_left.joined(of_right, &self.keys(&left, &right));
             parts.push((self.join_two(left, right, &output)?, estimate));
         }
-        let is_whole = self.equalities.is_empty() && self.others.is_empty();
+        let is_whole = self.equalities.is_empty() && self.other_conditions.is_empty();
         parts.pop().filter(|_| is_whole).map(|(plan, _)| project(plan, output)).transpose()
     }
 
@@ -172,12 +172,12 @@ impl JoinGraph {
     /// Joins two inputs on all conditions that read only their columns, and keeps the columns that are still needed.
     fn join_two(&mut self, left: LogicalPlan, right: LogicalPlan, output: &[Column]) -> Result<LogicalPlan> {
         let (on, both) = (self.keys(&left, &right), [&**left.schema(), right.schema()]);
-        self.equalities.retain(|equality| JoinGraph::key(equality, &left, &right).is_none());
+        self.equalities.retain(|equality| JoinGraph::as_join_key(equality, &left, &right).is_none());
         let mixed = self.equalities.extract_if(.., |(one, other)| reads_only(one, &both) && reads_only(other, &both));
         let filter = conjunction(
             mixed
                 .map(|(one, other)| one.eq(other))
-                .chain(self.others.extract_if(.., |condition| reads_only(condition, &both))),
+                .chain(self.other_conditions.extract_if(.., |condition| reads_only(condition, &both))),
         );
         let join = Join::try_new(
             left.into(),
@@ -189,7 +189,7 @@ impl JoinGraph {
             NullEquality::NullEqualsNothing,
             false,
         )?;
-        let later = self.equalities.iter().flat_map(|(one, other)| [one, other]).chain(&self.others);
+        let later = self.equalities.iter().flat_map(|(one, other)| [one, other]).chain(&self.other_conditions);
         let needed = Vec::from_iter(later.flat_map(Expr::column_refs).chain(output).map(|column| &column.name));
         let kept_columns = join.schema.columns().into_iter().filter(|column| needed.contains(&&column.name)).collect();
         project(LogicalPlan::Join(join), kept_columns)

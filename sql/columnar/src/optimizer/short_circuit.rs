@@ -41,25 +41,26 @@ pub fn rewrite(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
     if search != TreeNodeRecursion::Stop {
         return Ok(None);
     }
-    Ok(Some(plan.clone().transform_up_with_subqueries(|node| of_node(node).map(Transformed::yes))?.data))
+    Ok(Some(plan.clone().transform_up_with_subqueries(|node| rewrite_node(node).map(Transformed::yes))?.data))
 }
 
 fn needs_guard(expr: &Expr) -> bool {
     matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::And | Operator::Or, right, .. }) if may_fail(right))
 }
 
-fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
+fn rewrite_node(node: LogicalPlan) -> Result<LogicalPlan> {
     let node = match node {
         // Leave a scan's filters unchanged: they only select key ranges, and are not evaluated on rows.
         LogicalPlan::TableScan(_) => return Ok(node),
         LogicalPlan::Filter(filter) => {
-            let above = |input, step| Filter::try_new(of_expr(step)?.data, Arc::new(input)).map(LogicalPlan::Filter);
-            return steps(filter.predicate).into_iter().try_fold(Arc::unwrap_or_clone(filter.input), above);
+            let above =
+                |input, step| Filter::try_new(rewrite_expr(step)?.data, Arc::new(input)).map(LogicalPlan::Filter);
+            return split_at_fallible(filter.predicate).into_iter().try_fold(Arc::unwrap_or_clone(filter.input), above);
         }
         LogicalPlan::Join(mut join) => {
             // `IS TRUE` makes a NULL conjunct reject the row at once, so that the later conjuncts are not evaluated.
             let both = |before: Expr, step| before.is_true().and(step);
-            join.filter = join.filter.and_then(|filter| steps(filter).into_iter().reduce(both));
+            join.filter = join.filter.and_then(|filter| split_at_fallible(filter).into_iter().reduce(both));
             LogicalPlan::Join(join)
         }
         other => other,
@@ -67,20 +68,22 @@ fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
     let names = NamePreserver::new(&node);
     let guarded = node.map_expressions(|expr| {
         let name = names.save(&expr);
-        Ok(of_expr(expr)?.update_data(|expr| name.restore(expr)))
+        Ok(rewrite_expr(expr)?.update_data(|expr| name.restore(expr)))
     })?;
     if guarded.transformed { guarded.data.recompute_schema() } else { Ok(guarded.data) }
 }
 
 /// Splits a condition into consecutive steps, starting a new step at each conjunct that may fail.
-fn steps(condition: Expr) -> Vec<Expr> {
+fn split_at_fallible(condition: Expr) -> Vec<Expr> {
     let conjuncts = split_conjunction_owned(condition);
     conjuncts.chunk_by(|_, next| !may_fail(next)).filter_map(|step| conjunction(step.to_vec())).collect()
 }
 
-fn of_expr(expr: Expr) -> Result<Transformed<Expr>> {
+fn rewrite_expr(expr: Expr) -> Result<Transformed<Expr>> {
     expr.transform_up(|expr| match (needs_guard(&expr), expr) {
-        (true, Expr::BinaryExpr(BinaryExpr { left, op, right })) if nodes(&left) + nodes(&right) <= MOST_NODES => {
+        (true, Expr::BinaryExpr(BinaryExpr { left, op, right }))
+            if node_count(&left) + node_count(&right) <= MOST_NODES =>
+        {
             let deciding = op == Operator::Or;
             let after_null = binary_expr(*right.clone(), op, lit(ScalarValue::Boolean(None)));
             let mut branches = case(*left).when(lit(deciding), lit(deciding)).when(lit(!deciding), *right);
@@ -90,7 +93,7 @@ fn of_expr(expr: Expr) -> Result<Transformed<Expr>> {
     })
 }
 
-fn nodes(expr: &Expr) -> usize {
+fn node_count(expr: &Expr) -> usize {
     let mut count = 0;
     let _ = expr.apply(|_| {
         count += 1;
@@ -110,6 +113,6 @@ mod tests {
     fn nested_operands_grow_within_a_bound() {
         let quotient = Arithmetic::function(Operator::Divide).call(vec![lit(10), col("g")]);
         let nested = (0..20).fold(quotient.gt(lit(2)), |inner, _| col("a").or(col("b").and(inner)));
-        assert!((MOST_NODES..3 * MOST_NODES).contains(&nodes(&of_expr(nested).unwrap().data)));
+        assert!((MOST_NODES..3 * MOST_NODES).contains(&node_count(&rewrite_expr(nested).unwrap().data)));
     }
 }

@@ -82,7 +82,7 @@ impl<E> KeyBounds<E> {
 
 /// Returns whether `filter` compares `column` with a column-free expression.
 pub fn bounds_column(filter: &Expr, column: &str) -> bool {
-    alternatives(filter, column).is_some() || ranges(filter, column).is_some()
+    allowed_values(filter, column).is_some() || inequality_bound(filter, column).is_some()
 }
 
 /// Finds the bounds that the conjunction of `filters` puts on a key.
@@ -100,7 +100,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
         let name = &table.columns[*at].name;
         let fixed = conjuncts
             .iter()
-            .filter_map(|filter| alternatives(filter, name))
+            .filter_map(|filter| allowed_values(filter, name))
             .min_by_key(Vec::len)
             .filter(|values| values.len() * spans <= MAX_SPANS);
         if let Some(values) = fixed {
@@ -109,7 +109,9 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
             continue;
         }
         // A filter on a collated column itself compares bytes, whose order is not that of its keys.
-        for (lower, bound) in conjuncts.iter().filter(|_| collator.is_none()).flat_map(|filter| ranges(filter, name)) {
+        for (lower, bound) in
+            conjuncts.iter().filter(|_| collator.is_none()).flat_map(|filter| inequality_bound(filter, name))
+        {
             let side = if lower { &mut bounds.lower } else { &mut bounds.upper };
             side.get_or_insert(bound);
         }
@@ -119,7 +121,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
 }
 
 /// Returns the values that `filter` allows for `column`, if it is `column = value`, `column IN (…)` or an OR of these.
-pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
+pub(super) fn allowed_values(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
             if is_key_column(left, column) && is_constant(right) {
@@ -131,8 +133,8 @@ pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
             }
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
-            let mut values = alternatives(left, column)?;
-            values.extend(alternatives(right, column)?);
+            let mut values = allowed_values(left, column)?;
+            values.extend(allowed_values(right, column)?);
             Some(values)
         }
         Expr::InList(InList { expr, list, negated: false }) => {
@@ -143,7 +145,7 @@ pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
 }
 
 /// If `filter` is an inequality such as `column < value`, returns its bound, with `true` for a lower bound.
-pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
+pub(super) fn inequality_bound(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
     let (op, value) = if is_key_column(left, column) && is_constant(right) {
         (*op, right)
@@ -197,7 +199,7 @@ fn is_constant(expr: &Expr) -> bool {
 pub struct CompiledBounds {
     bounds: KeyBounds<Arc<dyn PhysicalExpr>>,
     form: Arc<KeyForm>,
-    points: bool,
+    is_point_lookup: bool,
 }
 
 impl CompiledBounds {
@@ -211,12 +213,12 @@ impl CompiledBounds {
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
         let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
         let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
-        Ok(CompiledBounds { points: bounds.fixed.len() == form.columns().len(), bounds, form })
+        Ok(CompiledBounds { is_point_lookup: bounds.fixed.len() == form.columns().len(), bounds, form })
     }
 
     /// Returns whether every key column is fixed, so that the scan consists of point lookups.
     pub fn is_points(&self) -> bool {
-        self.points
+        self.is_point_lookup
     }
 
     /// The bounds, for EXPLAIN.
@@ -234,7 +236,7 @@ impl CompiledBounds {
         for (values, (_, column)) in self.bounds.fixed.iter().zip(self.form.columns()) {
             let mut next = Vec::with_capacity(prefixes.len() * values.len());
             for value in values {
-                let FittedValue::Value(datum) = fit(evaluate(value)?, column.pg_type)? else { continue };
+                let FittedValue::Value(datum) = coerce_to_key_type(evaluate(value)?, column.pg_type)? else { continue };
                 for prefix in &prefixes {
                     next.push(prefix.iter().cloned().chain([datum.clone()]).collect());
                 }
@@ -242,7 +244,7 @@ impl CompiledBounds {
             prefixes = next;
         }
         let keys = prefixes.iter().map(|prefix| self.form.key_of(prefix)).collect::<SqlResult<BTreeSet<Bytes>>>()?;
-        if self.points {
+        if self.is_point_lookup {
             return Ok(Spans::Points(keys.into_iter().collect()));
         }
         if self.bounds.is_empty() {
@@ -254,7 +256,7 @@ impl CompiledBounds {
         };
         let side = |bound: &Option<Bound<Arc<dyn PhysicalExpr>>>| -> SqlResult<Option<(FittedValue, bool)>> {
             let Some(bound) = bound else { return Ok(None) };
-            Ok(Some((fit(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
+            Ok(Some((coerce_to_key_type(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
         };
         let (lower, upper) = (side(&self.bounds.lower)?, side(&self.bounds.upper)?);
         let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column));
@@ -295,11 +297,11 @@ pub fn mentions_key(filter: &Expr, table: &TableDescriptor) -> bool {
 
 /// Evaluates a constant expression (one that reads no columns).
 pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
-    mapping::datum_at(&one_value(expr)?, 0)
+    mapping::datum_at(&evaluate_constant(expr)?, 0)
 }
 
 /// Computes an expression without columns, as an array of one value.
-pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
+pub(super) fn evaluate_constant(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options)
         .map_err(|error| SqlError::internal(error.to_string()))?;
@@ -307,7 +309,7 @@ pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
 }
 
 /// Converts a search value to the type of a key column. An integer that does not fit the type gives `Above` or `Below`.
-fn fit(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
+fn coerce_to_key_type(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
     if datum.is_null() {
         return Ok(FittedValue::Nothing);
     }
@@ -324,19 +326,19 @@ fn fit(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
         (PgType::Int8, Some(value)) => FittedValue::Value(Datum::Int8(value)),
         (PgType::Bpchar, _) => match datum {
             Datum::Text(text) => FittedValue::Value(Datum::text(text.as_str().trim_end_matches(' '))),
-            other => return Err(mismatch(&other, pg_type)),
+            other => return Err(type_mismatch_error(&other, pg_type)),
         },
         (pg_type, _) if datum.pg_type() == pg_type || (pg_type.is_text() && matches!(datum, Datum::Text(_))) => {
             FittedValue::Value(datum)
         }
         (pg_type, _) if pg_type.is_oid() && matches!(datum, Datum::Oid(_)) => FittedValue::Value(datum),
-        _ => return Err(mismatch(&datum, pg_type)),
+        _ => return Err(type_mismatch_error(&datum, pg_type)),
     })
 }
 
 /// Returns the internal error for a search value whose type differs from the key column's. That is a bug, because the
 /// SQL analyser casts both sides of a comparison to one type.
-fn mismatch(datum: &Datum, pg_type: PgType) -> SqlError {
+fn type_mismatch_error(datum: &Datum, pg_type: PgType) -> SqlError {
     SqlError::internal(format!(
         "a key of type {} is compared with a {}",
         pg_type.sql_name(),
@@ -350,8 +352,8 @@ mod tests {
 
     #[test]
     fn integers_beyond_the_columns_type_bound_nothing_or_everything() {
-        assert_eq!(fit(Datum::Int8(1 << 40), PgType::Int4).unwrap(), FittedValue::Above);
-        assert_eq!(fit(Datum::Int8(-(1 << 40)), PgType::Int4).unwrap(), FittedValue::Below);
-        assert_eq!(fit(Datum::Null, PgType::Int4).unwrap(), FittedValue::Nothing);
+        assert_eq!(coerce_to_key_type(Datum::Int8(1 << 40), PgType::Int4).unwrap(), FittedValue::Above);
+        assert_eq!(coerce_to_key_type(Datum::Int8(-(1 << 40)), PgType::Int4).unwrap(), FittedValue::Below);
+        assert_eq!(coerce_to_key_type(Datum::Null, PgType::Int4).unwrap(), FittedValue::Nothing);
     }
 }

@@ -74,7 +74,7 @@ pub struct RegionScan {
     spans: Arc<OnceCell<Arc<Spans>>>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
-    trips: kv::RoundTrips,
+    round_trips: kv::RoundTrips,
 }
 
 impl RegionScan {
@@ -86,7 +86,8 @@ impl RegionScan {
         hints: Hints,
         limit: Option<usize>,
     ) -> Self {
-        let (table, shape) = (Arc::clone(&source.table), Arc::new(RowShape::new(&source.named, columns.clone())));
+        let (table, shape) =
+            (Arc::clone(&source.table), Arc::new(RowShape::new(&source.renamed_table, columns.clone())));
         let partitions = Partitioning::UnknownPartitioning(if bounds.is_points() { 1 } else { TARGET_PARTITIONS });
         let order = key_order(&table, &columns, shape.schema());
         let properties = PlanProperties::new(order, partitions, EmissionType::Incremental, Boundedness::Bounded);
@@ -102,7 +103,7 @@ impl RegionScan {
             shape,
             spans: Arc::default(),
             metrics: ExecutionPlanMetricsSet::new(),
-            trips: kv::RoundTrips::default(),
+            round_trips: kv::RoundTrips::default(),
         }
     }
 
@@ -116,7 +117,7 @@ impl RegionScan {
     }
     /// The counters of the scan's requests to stores.
     pub fn trips(&self) -> &kv::RoundTrips {
-        &self.trips
+        &self.round_trips
     }
     /// Returns whether the scan outputs partial aggregate states instead of rows.
     pub fn aggregates(&self) -> bool {
@@ -125,7 +126,7 @@ impl RegionScan {
 
     /// Returns whether it is possible and worthwhile to push filters, sorts or aggregates down to the stores that this
     /// scan reads. It never is for point lookups.
-    pub(super) fn takes_fragment(&self) -> bool {
+    pub(super) fn accepts_pushdown(&self) -> bool {
         let is_points = self.properties.partitioning.partition_count() == 1;
         let is_small =
             self.hints.statistics.as_ref().is_some_and(|statistics| statistics.summary.rows < FRAGMENT_FROM_ROWS);
@@ -138,7 +139,7 @@ impl RegionScan {
         RegionScan { fragment: Some(Arc::new(fragment)), properties, ..self.clone() }
     }
     /// Returns the number of distinct values of an output column, from the statistics.
-    pub(super) fn distinct(&self, column: usize) -> Option<f64> {
+    pub(super) fn distinct_count(&self, column: usize) -> Option<f64> {
         let id = self.table.columns[*self.columns.get(column)?].id;
         Some(self.hints.statistics.as_ref()?.summary.columns.get(&id)?.distinct.max(1.0))
     }
@@ -235,7 +236,7 @@ impl ExecutionPlan for RegionScan {
         reader.count(Counter::Scans, scanned, usize::from(partition == 0));
         let metric = || MetricBuilder::new(&self.metrics);
         let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
-        let txn = reader.txn(self.table.storage_id).counting(&self.trips);
+        let txn = reader.txn(self.table.storage_id).counting(&self.round_trips);
         let share = ScanPartition { scan: self.clone(), partition, txn };
         let batches = stream::once(share.batches()).try_flatten().map_ok(move |(batch, read)| {
             rows.add(read);
@@ -254,7 +255,7 @@ impl ExecutionPlan for RegionScan {
 /// it sends.
 type ScannedBatch = (RecordBatch, usize);
 
-fn whole(batch: RecordBatch) -> ScannedBatch {
+fn to_scanned_batch(batch: RecordBatch) -> ScannedBatch {
     let rows = batch.num_rows();
     (batch, rows)
 }
@@ -267,17 +268,17 @@ struct ScanPartition {
 }
 
 impl ScanPartition {
-    fn partitions(&self) -> usize {
+    fn partition_count(&self) -> usize {
         self.scan.properties.partitioning.partition_count()
     }
 
     async fn batches(self) -> Result<stream::BoxStream<'static, Result<ScannedBatch>>> {
         let spans = self.spans().await?;
         Ok(match spans.as_ref() {
-            Spans::Points(keys) => self.points(keys.clone()).map_ok(whole).boxed(),
+            Spans::Points(keys) => self.read_points(keys.clone()).map_ok(to_scanned_batch).boxed(),
             Spans::Ranges(ranges) => {
-                let partition_ranges = own_share(ranges, self.partition, self.partitions());
-                self.ranges(partition_ranges).boxed()
+                let partition_ranges = ranges_for_partition(ranges, self.partition, self.partition_count());
+                self.scan_ranges(partition_ranges).boxed()
             }
         })
     }
@@ -290,7 +291,7 @@ impl ScanPartition {
             .spans
             .get_or_try_init(|| async {
                 let spans = match self.scan.bounds.spans()? {
-                    Spans::Ranges(ranges) if self.partitions() > 1 => {
+                    Spans::Ranges(ranges) if self.partition_count() > 1 => {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
                         // Split the key ranges into equal parts for parallel reads. Not with a LIMIT: the first range
                         // usually has enough rows.
@@ -306,7 +307,7 @@ impl ScanPartition {
         Ok(Arc::clone(spans))
     }
 
-    fn points(self, keys: Vec<Bytes>) -> impl Stream<Item = Result<RecordBatch>> + Send {
+    fn read_points(self, keys: Vec<Bytes>) -> impl Stream<Item = Result<RecordBatch>> + Send {
         let chunks: Vec<Vec<Bytes>> = keys.chunks(POINTS_PER_BATCH).map(<[Bytes]>::to_vec).collect();
         stream::iter(chunks).then(move |keys| {
             let (txn, shape) = (self.txn.clone(), Arc::clone(&self.scan.shape));
@@ -323,14 +324,14 @@ impl ScanPartition {
         })
     }
 
-    fn ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<ScannedBatch>> + Send {
+    fn scan_ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<ScannedBatch>> + Send {
         let share = Arc::new(self);
-        stream::iter(ranges).flat_map(move |range| Arc::clone(&share).range(range))
+        stream::iter(ranges).flat_map(move |range| Arc::clone(&share).scan_range(range))
     }
 
     /// Scans one key range, one page of results at a time. `kv` prefetches the next page while the current one is
     /// processed.
-    fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<ScannedBatch>> + Send {
+    fn scan_range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<ScannedBatch>> + Send {
         let txn = &self.txn;
         let plain = txn.has_writes_in(&range);
         let scan = txn.scan(ScanOptions {
@@ -385,7 +386,7 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
 /// Divides `ranges` into `partition_count` consecutive groups, and returns group number `at`, which one scan partition
 /// reads. Adjacent ranges are merged, because ending a range inside a cached column block forces a copy of that block's
 /// rows.
-fn own_share(ranges: &[KeyRange], at: usize, partition_count: usize) -> Vec<KeyRange> {
+fn ranges_for_partition(ranges: &[KeyRange], at: usize, partition_count: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / partition_count;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);
     touching.map(|parts| KeyRange::new(parts[0].start.clone(), parts[parts.len() - 1].end.clone())).collect()
@@ -401,7 +402,7 @@ mod tests {
         let borders = [1, 2, 3, 4, 6, 8].map(|key| Bytes::from(vec![key]));
         let parts = Vec::from_iter([range(1, 5), range(7, 9)].into_iter().flat_map(|range| range.cut_at(&borders)));
         assert_eq!(parts.len(), 6);
-        let shares = [0, 1].map(|at| own_share(&parts, at, 2));
+        let shares = [0, 1].map(|at| ranges_for_partition(&parts, at, 2));
         assert_eq!(shares, [vec![range(1, 4)], vec![range(4, 5), range(7, 9)]]);
     }
 }

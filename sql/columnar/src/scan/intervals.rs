@@ -25,7 +25,7 @@ use proto::wire::Interval;
 use super::bounds::{self, Bound};
 
 /// Returns the least and greatest non-NULL value; `None` if there is none or the type is unsupported.
-fn extremes(values: &dyn Array) -> Option<(i128, i128)> {
+fn min_max(values: &dyn Array) -> Option<(i128, i128)> {
     fn of<T: ArrowPrimitiveType<Native: Into<i128>>>(values: &dyn Array) -> Option<(i128, i128)> {
         let values = values.as_primitive::<T>();
         Some((min(values)?.into(), max(values)?.into()))
@@ -48,7 +48,7 @@ fn interval(column: u32, least: i128, greatest: i128) -> Interval {
 
 /// Returns the min/max interval of `values`, which belong to the column with this id.
 pub fn of_column(id: u32, values: &ArrayRef) -> Option<Interval> {
-    extremes(values).map(|(least, greatest)| interval(id, least, greatest))
+    min_max(values).map(|(least, greatest)| interval(id, least, greatest))
 }
 
 fn stored_type(column: &ColumnDescriptor) -> Option<DataType> {
@@ -64,22 +64,22 @@ pub fn takes(filter: &Expr, table: &TableDescriptor) -> bool {
 
 /// One filter condition that restricts a column to an interval, such as `a > 5` or `a IN (1, 2)`.
 #[derive(Clone, Debug)]
-struct Condition {
+struct IntervalCondition {
     column: u32,
-    stored: DataType,
+    storage_type: DataType,
     /// The values that the column is compared with. The interval runs from their least to their greatest.
     values: Vec<Arc<dyn PhysicalExpr>>,
     /// The offset that turns the least of `values` into an inclusive lower bound: 1 for `>`, otherwise 0. `None` if the
     /// condition has no lower bound.
-    below: Option<i128>,
+    lower_offset: Option<i128>,
     /// The offset that turns the greatest of `values` into an inclusive upper bound: −1 for `<`, otherwise 0. `None` if
     /// the condition has no upper bound.
-    above: Option<i128>,
+    upper_offset: Option<i128>,
 }
 
 /// The conditions of a scan that stores can check against the min/max intervals of column blocks, to skip blocks.
 #[derive(Clone, Debug)]
-pub struct Conditions(Arc<[Condition]>);
+pub struct Conditions(Arc<[IntervalCondition]>);
 
 impl Conditions {
     /// Compiles those of `filters` that bound a column by a min/max interval. The filters are a conjunction.
@@ -87,17 +87,23 @@ impl Conditions {
         let (mut conditions, no_columns) = (Vec::new(), DFSchema::empty());
         for (column, stored) in table.columns.iter().filter_map(|column| Some((column, stored_type(column)?))) {
             for filter in filters {
-                let (values, below, above) = match bounds::ranges(filter, &column.name) {
+                let (values, below, above) = match bounds::inequality_bound(filter, &column.name) {
                     Some((true, Bound { value, inclusive })) => (vec![value], Some(i128::from(!inclusive)), None),
                     Some((false, Bound { value, inclusive })) => (vec![value], None, Some(-i128::from(!inclusive))),
-                    None => match bounds::alternatives(filter, &column.name) {
+                    None => match bounds::allowed_values(filter, &column.name) {
                         Some(values) => (values, Some(0), Some(0)),
                         None => continue,
                     },
                 };
                 let compiled = values.into_iter().map(|value| state.create_physical_expr(value, &no_columns));
                 let values = compiled.collect::<Result<_>>()?;
-                conditions.push(Condition { column: column.id, stored: stored.clone(), values, below, above });
+                conditions.push(IntervalCondition {
+                    column: column.id,
+                    storage_type: stored.clone(),
+                    values,
+                    lower_offset: below,
+                    upper_offset: above,
+                });
             }
         }
         Ok(Conditions(conditions.into()))
@@ -106,25 +112,27 @@ impl Conditions {
     /// Evaluates each condition to the min/max interval that it requires. A condition whose value is NULL or fails to
     /// evaluate is skipped, and left to the filter above the scan.
     pub fn intervals(&self) -> Vec<Interval> {
-        self.0.iter().filter_map(Condition::interval).collect()
+        self.0.iter().filter_map(IntervalCondition::interval).collect()
     }
 }
 
-impl Condition {
+impl IntervalCondition {
     fn interval(&self) -> Option<Interval> {
         let (mut least, mut greatest) = (i128::MAX, i128::MIN);
         for value in &self.values {
-            let value = bounds::one_value(value).ok().filter(|value| counts_alike(value.data_type(), &self.stored))?;
-            let (value, _) = extremes(&value)?;
+            let value = bounds::evaluate_constant(value)
+                .ok()
+                .filter(|value| has_same_unit(value.data_type(), &self.storage_type))?;
+            let (value, _) = min_max(&value)?;
             (least, greatest) = (least.min(value), greatest.max(value));
         }
-        let least = self.below.map_or(i128::MIN, |step| least.saturating_add(step));
-        Some(interval(self.column, least, self.above.map_or(i128::MAX, |step| greatest.saturating_add(step))))
+        let least = self.lower_offset.map_or(i128::MIN, |step| least.saturating_add(step));
+        Some(interval(self.column, least, self.upper_offset.map_or(i128::MAX, |step| greatest.saturating_add(step))))
     }
 }
 
 /// Returns whether two types use the same unit, so that equal integers represent equal values.
-fn counts_alike(a: &DataType, b: &DataType) -> bool {
+fn has_same_unit(a: &DataType, b: &DataType) -> bool {
     match (a, b) {
         (DataType::Decimal128(_, a), DataType::Decimal128(_, b)) => a == b,
         _ => a == b || (a.is_signed_integer() && b.is_signed_integer()),
@@ -150,7 +158,9 @@ mod tests {
     #[test]
     fn a_condition_gives_an_interval_only_in_the_columns_unit() {
         let of = |stored, values, below, above| {
-            Condition { column: 3, stored, values, below, above }.interval().map(|found| (found.least, found.greatest))
+            IntervalCondition { column: 3, storage_type: stored, values, lower_offset: below, upper_offset: above }
+                .interval()
+                .map(|found| (found.least, found.greatest))
         };
         assert_eq!(of(DataType::Int16, vec![lit(5_i64)], Some(1), None), Some((6, i64::MAX)));
         assert_eq!(of(DataType::Int32, vec![lit(9), lit(2)], Some(0), Some(0)), Some((2, 9)));

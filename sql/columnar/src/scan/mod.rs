@@ -44,7 +44,7 @@ use table::{read::rows::schema_of, statistics::TableStatistics};
 pub struct RegionTable {
     table: Table,
     /// A copy of `table` whose columns are renamed to their unique names in the DataFusion plan.
-    named: Table,
+    renamed_table: Table,
     schema: SchemaRef,
     constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
@@ -59,7 +59,7 @@ impl RegionTable {
             Arc::make_mut(&mut renamed_table).columns[at].name.clone_from(name);
         }
         let schema = Arc::new(schema_of(&renamed_table, &Vec::from_iter(0..table.columns.len())));
-        RegionTable { table, named: renamed_table, schema, constraints: Constraints::default(), statistics }
+        RegionTable { table, renamed_table, schema, constraints: Constraints::default(), statistics }
     }
     /// Declares the primary key to DataFusion. Use with care: DataFusion wrongly assumes that the key stays unique
     /// after a join, and drops sort and group keys (`findings/datafusion_group_order.sh`).
@@ -75,7 +75,7 @@ impl RegionTable {
     }
     /// Returns the table's descriptor, with the column names that the plan uses.
     pub fn descriptor(&self) -> &Table {
-        &self.named
+        &self.renamed_table
     }
 }
 
@@ -83,7 +83,10 @@ impl RegionTable {
 pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
     let provider = source_as_provider(&scan.source).ok();
     let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
-    scan.filters.iter().filter(|filter| table.is_none_or(|table| bounds::mentions_key(filter, &table.named))).collect()
+    scan.filters
+        .iter()
+        .filter(|filter| table.is_none_or(|table| bounds::mentions_key(filter, &table.renamed_table)))
+        .collect()
 }
 
 #[async_trait]
@@ -102,7 +105,7 @@ impl TableProvider for RegionTable {
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
         let useful = |filter: &&Expr| {
-            if bounds::mentions_key(filter, &self.named) || intervals::takes(filter, &self.named) {
+            if bounds::mentions_key(filter, &self.renamed_table) || intervals::takes(filter, &self.renamed_table) {
                 TableProviderFilterPushDown::Inexact
             } else {
                 TableProviderFilterPushDown::Unsupported
@@ -119,9 +122,9 @@ impl TableProvider for RegionTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
-        let bounds = bounds::CompiledBounds::new(filters, &self.named, state)?;
+        let bounds = bounds::CompiledBounds::new(filters, &self.renamed_table, state)?;
         let hints = exec::Hints {
-            conditions: intervals::Conditions::new(filters, &self.named, state)?,
+            conditions: intervals::Conditions::new(filters, &self.renamed_table, state)?,
             statistics: self.statistics.clone(),
         };
         Ok(Arc::new(exec::RegionScan::new(self, columns, bounds, hints, limit)))

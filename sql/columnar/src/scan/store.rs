@@ -43,28 +43,28 @@ type DecodedSpec = (Arc<ScanSpec>, Arc<RowShape>);
 
 /// Decodes rows of tables into Arrow batches.
 pub struct RowScan {
-    shapes: Mutex<LruCache<Bytes, DecodedSpec>>,
+    specs: Mutex<LruCache<Bytes, DecodedSpec>>,
     fragments: Mutex<LruCache<Bytes, Arc<Fragment>>>,
 }
 
 impl Default for RowScan {
     fn default() -> Self {
-        RowScan { shapes: Mutex::new(LruCache::new(CACHED_SPECS)), fragments: Mutex::new(LruCache::new(CACHED_SPECS)) }
+        RowScan { specs: Mutex::new(LruCache::new(CACHED_SPECS)), fragments: Mutex::new(LruCache::new(CACHED_SPECS)) }
     }
 }
 
 impl RowScan {
-    fn decoded(&self, spec: &Bytes) -> Result<DecodedSpec, String> {
-        if let Some(shape) = self.shapes.lock().get(spec) {
+    fn decode_spec(&self, spec: &Bytes) -> Result<DecodedSpec, String> {
+        if let Some(shape) = self.specs.lock().get(spec) {
             return Ok(shape.clone());
         }
         let message = ScanSpec::decode(spec.clone()).map_err(|error| format!("a bad scan spec: {error}"))?;
         let decoded = (Arc::new(message.clone()), Arc::new(message.shape()?));
-        self.shapes.lock().put(spec.clone(), decoded.clone());
+        self.specs.lock().put(spec.clone(), decoded.clone());
         Ok(decoded)
     }
 
-    fn compiled(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
+    fn compile_fragment(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
         if let Some(cached) =
             self.fragments.lock().get(fragment).filter(|candidate| candidate.schema == *page.schema_ref())
         {
@@ -78,12 +78,12 @@ impl RowScan {
 
     /// Runs the pushed-down operators `fragment` on a batch of scanned rows. Returns `None` if the batch should be sent
     /// unchanged: there are no valid operators, they failed, or they did not reduce the row count.
-    fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
+    fn run_fragment(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
         if fragment.is_empty() {
             return None;
         }
         // Catch panics: DataFusion's kernels assume well-typed expressions, but the fragment comes from the network.
-        let result = catch_unwind(AssertUnwindSafe(|| self.compiled(fragment, page)?.run(page).ok()));
+        let result = catch_unwind(AssertUnwindSafe(|| self.compile_fragment(fragment, page)?.run(page).ok()));
         result.ok()?.filter(|result| result.num_rows() < page.num_rows())
     }
 }
@@ -94,11 +94,11 @@ fn batch_of(chunk: &ScanChunk) -> Result<&RecordBatch, &'static str> {
 
 impl StoreScan for RowScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
-        Ok(Box::new(Sink { builder: self.decoded(spec)?.1.builder() }))
+        Ok(Box::new(BatchSink { builder: self.decode_spec(spec)?.1.builder() }))
     }
 
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
-        let (old, new) = (self.decoded(held_spec)?.0, self.decoded(wanted_spec)?.0);
+        let (old, new) = (self.decode_spec(held_spec)?.0, self.decode_spec(wanted_spec)?.0);
         if !old.has_same_table(&new) {
             return Ok(Some(wanted_spec.clone()));
         }
@@ -111,7 +111,7 @@ impl StoreScan for RowScan {
     }
 
     fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
-        let (held_spec, wanted_spec) = (self.decoded(held_spec)?.0, self.decoded(wanted_spec)?.0);
+        let (held_spec, wanted_spec) = (self.decode_spec(held_spec)?.0, self.decode_spec(wanted_spec)?.0);
         let place = |at: &u32| {
             held_spec.wanted.iter().position(|candidate| candidate == at).ok_or("a column block lacks a column")
         };
@@ -129,7 +129,7 @@ impl StoreScan for RowScan {
     }
 
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
-        let (spec, batch) = (self.decoded(spec)?.0, batch_of(chunk)?);
+        let (spec, batch) = (self.decode_spec(spec)?.0, batch_of(chunk)?);
         let columns = spec.wanted_ids().zip(batch.columns());
         Ok(columns.filter_map(|(id, values)| intervals::of_column(id, values)).collect())
     }
@@ -140,7 +140,7 @@ impl StoreScan for RowScan {
 
     fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
         let page = batch_of(chunk)?;
-        to_ipc(self.reduced(page, fragment).as_ref().unwrap_or(page)).map_err(|error| error.to_string())
+        to_ipc(self.run_fragment(page, fragment).as_ref().unwrap_or(page)).map_err(|error| error.to_string())
     }
 
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
@@ -161,11 +161,11 @@ pub(crate) fn from_ipc(bytes: &[u8]) -> Result<RecordBatch, ArrowError> {
     StreamReader::try_new(bytes, None)?.next().ok_or_else(|| ArrowError::IpcError("the stream has no batch".into()))?
 }
 
-struct Sink {
+struct BatchSink {
     builder: RowBuilder,
 }
 
-impl ScanSink for Sink {
+impl ScanSink for BatchSink {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         self.builder.push(key, StoredValue::Lent(value)).map_err(|error| error.to_string())
     }

@@ -19,7 +19,7 @@ use pg::{
 use crate::{locks, table::alter_table, type_name};
 
 /// Looks up a table, an index or a sequence by name; `class` says which of these. Returns `None` if there is none.
-fn relation(
+fn find_relation(
     catalog: &CatalogSnapshot,
     class: Class,
     RelationName { schema, name }: &RelationName,
@@ -35,7 +35,7 @@ fn relation(
 
 /// Checks that the user owns the named table, index or sequence.
 pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &RelationName) -> SqlResult<()> {
-    relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
+    find_relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
 }
 
 /// Checks the privileges for a DDL statement about tables, indexes or sequences.
@@ -47,30 +47,31 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
                 .columns
                 .iter()
                 .flat_map(|column| &column.type_name)
-                .try_for_each(|name| column_type(catalog, name))?;
+                .try_for_each(|name| check_type_usage(catalog, name))?;
             let named_type =
                 |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
-            create.of_type.iter().try_for_each(|name| column_type(catalog, &named_type(name)))?;
-            references(catalog, &create.constraints)
+            create.of_type.iter().try_for_each(|name| check_type_usage(catalog, &named_type(name)))?;
+            check_references_privilege(catalog, &create.constraints)
         }
         Ddl::CreateIndex(create) => owner(catalog, Class::Table, &create.table),
-        Ddl::Truncate(truncation) => truncate(catalog, truncation, statement),
-        Ddl::AlterTable(alter) => alter_relation(catalog, alter),
+        Ddl::Truncate(truncation) => authorize_truncate(catalog, truncation, statement),
+        Ddl::AlterTable(alter) => authorize_alter_relation(catalog, alter),
         Ddl::AlterSequence(alter) => owner(catalog, Class::Sequence, &alter.name),
         Ddl::CreateSequence(_) | Ddl::RebuildKeys(_) => Ok(()),
     }
 }
 
-fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<Item = &'a Table> + use<'a> {
+fn tables_to_lock<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<Item = &'a Table> + use<'a> {
     locks::of(statement, catalog).into_iter().filter_map(|(id, _)| catalog.by_id(id))
 }
 
 /// Checks the TRUNCATE privilege on the named tables and those added by CASCADE. Their partitions and children need
 /// none.
-fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
+fn authorize_truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
     let tables: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
     let below: Vec<u32> = tables.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
-    for table in tables.into_iter().chain(locked(catalog, statement).filter(|table| !below.contains(&table.id))) {
+    for table in tables.into_iter().chain(tables_to_lock(catalog, statement).filter(|table| !below.contains(&table.id)))
+    {
         catalog.check_columns(table, &[], acl::TRUNCATE)?;
         let restarts = truncate.restart_identity;
         let mut restarted = catalog
@@ -83,19 +84,21 @@ fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> 
 
 /// Checks that the user owns each relation that an ALTER TABLE affects: the named one, its descendants if the change
 /// recurses, and the second table of ATTACH PARTITION, INHERIT and the like.
-fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
+fn authorize_alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
     let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
     catalog.check_owner(&found)?;
     let recurses = !alter.only && alter.actions.iter().any(AlterAction::recurses);
     let members = alter_table::table(catalog, alter).filter(|_| recurses).map(|table| catalog.descendants(table.id));
     members.into_iter().flatten().try_for_each(|member| catalog.check_owner(&Securable::table(member)))?;
     for action in &alter.actions {
-        references(catalog, action.constraints())?;
+        check_references_privilege(catalog, action.constraints())?;
         match action {
             AlterAction::AddColumn { column, .. } => {
-                column.type_name.iter().try_for_each(|name| column_type(catalog, name))?
+                column.type_name.iter().try_for_each(|name| check_type_usage(catalog, name))?
             }
-            AlterAction::AlterColumn(_, ColumnAction::SetType { type_name, .. }) => column_type(catalog, type_name)?,
+            AlterAction::AlterColumn(_, ColumnAction::SetType { type_name, .. }) => {
+                check_type_usage(catalog, type_name)?
+            }
             AlterAction::AttachIndex(other) => owner(catalog, Class::Index, other)?,
             _ => action.relative().map_or(Ok(()), |other| owner(catalog, Class::Table, other))?,
         }
@@ -103,7 +106,7 @@ fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()
     Ok(())
 }
 
-fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
+fn check_type_usage(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
     let found =
         type_name::resolve(name, catalog).ok().and_then(|column_type| catalog.securable(column_type.pg_type.oid()));
     let Some(found) = found.filter(|found| found.class == Class::Type) else { return Ok(()) };
@@ -113,7 +116,7 @@ fn column_type(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
     catalog.check(&found, acl::USAGE)
 }
 
-fn references(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
+fn check_references_privilege(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
     constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
         let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
         let positions: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
@@ -155,12 +158,12 @@ pub fn definition(
         if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != object.schema) {
             catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
         }
-        return parts(catalog, object, id, names);
+        return check_referenced_objects(catalog, object, id, names);
     }
     for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
         let holder = catalog.holder(Entity::Object(object))?;
         catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))?)?;
-        names.object(object.id).iter().try_for_each(|now| parts(catalog, now, object.id, names))?;
+        names.object(object.id).iter().try_for_each(|now| check_referenced_objects(catalog, now, object.id, names))?;
     }
     defined
         .noted_tables
@@ -170,7 +173,12 @@ pub fn definition(
 }
 
 /// Checks that the user may use the objects that a new or changed object refers to.
-fn parts(catalog: &CatalogSnapshot, object: &pg::Object, id: u32, names: &pg::AnalyzerCatalog) -> SqlResult<()> {
+fn check_referenced_objects(
+    catalog: &CatalogSnapshot,
+    object: &pg::Object,
+    id: u32,
+    names: &pg::AnalyzerCatalog,
+) -> SqlResult<()> {
     let relation = || {
         names
             .relation_of(id)

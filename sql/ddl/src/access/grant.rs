@@ -20,7 +20,7 @@ use pg::{
 
 use crate::PendingDdl;
 
-fn invalid(message: impl Into<String>) -> SqlError {
+fn invalid_grant_error(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
@@ -79,16 +79,16 @@ pub fn resolve(
 /// The privileges that a statement names.
 struct RequestedPrivileges {
     /// The privileges on whole objects; `None` means ALL.
-    whole: Option<Privileges>,
+    object_level: Option<Privileges>,
     /// The privileges on columns, by column name.
-    columns: Vec<(String, Privileges)>,
+    column_level: Vec<(String, Privileges)>,
 }
 
 impl RequestedPrivileges {
     /// Parses the privilege list of a GRANT or REVOKE. Fails with 42601 for an unknown privilege, and with 0LP01 for
     /// one that is not in `valid`.
-    fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
-        let mut requested = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
+    fn parse(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
+        let mut requested = RequestedPrivileges { object_level: Some(0), column_level: Vec::new() };
         for (name, columns) in &change.privileges {
             let parse_privilege = |name: &String| {
                 acl::named(name).ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))
@@ -98,16 +98,18 @@ impl RequestedPrivileges {
                 Class::Table if columns.is_empty() => (valid, "relation".to_owned()),
                 Class::Table => (acl::OF_COLUMNS, "column".to_owned()),
                 class if columns.is_empty() => (valid, class.noun()),
-                _ => return Err(invalid("column privileges are only valid for relations")),
+                _ => return Err(invalid_grant_error("column privileges are only valid for relations")),
             };
             if let Some(privilege) = privilege.filter(|privilege| privilege & !valid != 0) {
-                return Err(invalid(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
+                return Err(invalid_grant_error(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
             }
             match columns.is_empty() {
-                true => requested.whole = requested.whole.zip(privilege).map(|(earlier, new)| earlier | new),
-                false => {
-                    requested.columns.extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid))))
+                true => {
+                    requested.object_level = requested.object_level.zip(privilege).map(|(earlier, new)| earlier | new)
                 }
+                false => requested
+                    .column_level
+                    .extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid)))),
             }
         }
         Ok(requested)
@@ -137,13 +139,13 @@ pub fn run(
         .collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change)?;
     // GRANT … ON TABLE also accepts sequences.
-    let privileges = RequestedPrivileges::of(
+    let privileges = RequestedPrivileges::parse(
         change,
         all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
     )?;
     for object in objects.iter().flatten() {
         let mut protection = Protection::clone(&pending.catalog.protection(object));
-        granting.object(object, &privileges, &mut protection)?;
+        granting.apply_to_object(object, &privileges, &mut protection)?;
         pending.protect(object, protection);
     }
     Ok(granting.warnings)
@@ -169,13 +171,14 @@ pub fn on_large_object(
     check_grantor(catalog, change)?;
     let (mut granting, all) = (GrantExecution::new(catalog, change)?, all_privileges(Class::LargeObject));
     let (requested, mut acl, owner) =
-        (RequestedPrivileges::of(change, all)?.whole, metadata.effective_acl(), metadata.owner);
+        (RequestedPrivileges::parse(change, all)?.object_level, metadata.effective_acl(), metadata.owner);
     let roles = catalog.roles_of(catalog.user(), true);
     if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
         return Err(denied(format!("permission denied for large object {oid}")));
     }
     let text = format!("\"large object {oid}\"");
-    let (grantor, allowed) = granting.grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
+    let (grantor, allowed) =
+        granting.select_best_grantor(&acl, owner, requested.unwrap_or(all), requested.is_none(), &text);
     granting.apply(&mut acl, owner, grantor, allowed)?;
     metadata.acl = Some(acl);
     Ok(granting.warnings)
@@ -192,14 +195,14 @@ impl<'a> GrantExecution<'a> {
         self.warnings.push(SqlError::notice(Severity::Warning, SqlState(state), message));
     }
 
-    fn object(
+    fn apply_to_object(
         &mut self,
         object: &Securable,
         wanted_privileges: &RequestedPrivileges,
         protection: &mut Protection,
     ) -> SqlResult<()> {
         let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
-        let whole = wanted_privileges.whole.unwrap_or(all);
+        let whole = wanted_privileges.object_level.unwrap_or(all);
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
@@ -210,18 +213,23 @@ impl<'a> GrantExecution<'a> {
             Class::Sequence => {
                 self.warn("0LP01", format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges"))
             }
-            _ => return Err(invalid("invalid privilege type USAGE for table")),
+            _ => return Err(invalid_grant_error("invalid privilege type USAGE for table")),
         }
         let before = protection.acl.clone().unwrap_or_else(|| default_acl(object.class, owner));
         if whole & all != 0 {
             if self.catalog.held(self.catalog.user(), object) == HeldPrivileges::default() {
                 return Err(object.refusal());
             }
-            let (grantor, allowed) =
-                self.grantor(&before, owner, whole & all, wanted_privileges.whole.is_none(), &format!("\"{name}\""));
+            let (grantor, allowed) = self.select_best_grantor(
+                &before,
+                owner,
+                whole & all,
+                wanted_privileges.object_level.is_none(),
+                &format!("\"{name}\""),
+            );
             self.apply(protection.acl.insert(before.clone()), owner, grantor, allowed)?;
         }
-        for (number, (column, privileges)) in self.columns(object, wanted_privileges, protection)? {
+        for (number, (column, privileges)) in self.column_privileges(object, wanted_privileges, protection)? {
             let text = format!("column \"{column}\" of relation \"{name}\"");
             let column_privileges = self.catalog.held_on_column(self.catalog.user(), object, number);
             if (column_privileges.privileges | column_privileges.options) & acl::OF_COLUMNS == 0 {
@@ -229,7 +237,8 @@ impl<'a> GrantExecution<'a> {
             }
             let acl = protection.columns.entry(number).or_default();
             let both = Acl { items: [&before.items[..], &acl.items].concat() };
-            let (grantor, allowed) = self.grantor(&both, owner, privileges, privileges == acl::OF_COLUMNS, &text);
+            let (grantor, allowed) =
+                self.select_best_grantor(&both, owner, privileges, privileges == acl::OF_COLUMNS, &text);
             self.apply(acl, owner, grantor, allowed)?;
         }
         Ok(())
@@ -237,22 +246,25 @@ impl<'a> GrantExecution<'a> {
 
     /// Returns the column privileges to grant or revoke, by `attnum`. Revoking a privilege on a whole table also
     /// revokes it on each column. Fails with 42703 for an unknown column.
-    fn columns(
+    fn column_privileges(
         &self,
         object: &Securable,
         wanted_privileges: &RequestedPrivileges,
         protection: &Protection,
     ) -> SqlResult<BTreeMap<u32, (String, Privileges)>> {
         let mut changed = BTreeMap::new();
-        if wanted_privileges.columns.is_empty() && protection.columns.is_empty() {
+        if wanted_privileges.column_level.is_empty() && protection.columns.is_empty() {
             return Ok(changed);
         }
         let all = self.catalog.columns_with_privileges(object);
-        let implied =
-            if self.change.grants { 0 } else { wanted_privileges.whole.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS };
+        let implied = if self.change.grants {
+            0
+        } else {
+            wanted_privileges.object_level.unwrap_or(Privileges::MAX) & acl::OF_COLUMNS
+        };
         let granted = all.iter().filter(|(number, _)| implied != 0 && protection.columns.contains_key(number));
         changed.extend(granted.map(|(number, name)| (*number, (name.clone(), implied))));
-        for (name, privileges) in &wanted_privileges.columns {
+        for (name, privileges) in &wanted_privileges.column_level {
             let (number, _) = all
                 .iter()
                 .find(|(_, candidate)| candidate == name)
@@ -264,7 +276,7 @@ impl<'a> GrantExecution<'a> {
 
     /// Returns the role to record as grantor, and the subset of `required_privileges` that this role may grant. Warns
     /// if that subset is empty, or if it is incomplete and the statement did not say ALL.
-    fn grantor(
+    fn select_best_grantor(
         &mut self,
         acl: &Acl,
         owner: u32,
@@ -301,7 +313,7 @@ impl<'a> GrantExecution<'a> {
 }
 
 /// Returns the letter for a kind of object in [`DefaultAcl::objects`], as in `pg_default_acl.defaclobjtype`.
-fn default_letter(class: Class) -> &'static str {
+fn default_acl_object_type(class: Class) -> &'static str {
     match class {
         Class::Table | Class::View | Class::MaterializedView => "r",
         Class::Sequence => "S",
@@ -325,17 +337,17 @@ pub fn alter_defaults(
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let (granting, all) = (GrantExecution::new(&catalog, change)?, all_privileges(change.class));
-    let privileges = RequestedPrivileges::of(change, all)?;
-    if !privileges.columns.is_empty() {
-        return Err(invalid("default privileges cannot be set for columns"));
+    let privileges = RequestedPrivileges::parse(change, all)?;
+    if !privileges.column_level.is_empty() {
+        return Err(invalid_grant_error("default privileges cannot be set for columns"));
     }
     let mut places = schemas.iter().map(|schema| catalog.securable_schema(schema)).collect::<SqlResult<Vec<_>>>()?;
     if places.is_empty() {
         places.push(catalog.own_database());
     } else if change.class == Class::Schema {
-        return Err(invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+        return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
     }
-    let objects = default_letter(change.class);
+    let objects = default_acl_object_type(change.class);
     for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
         let role = roles::resolve(&catalog, role)?;
         catalog.check_member(role)?;
@@ -344,7 +356,7 @@ pub fn alter_defaults(
             let mut protection = Protection::clone(&pending.catalog.protection(place));
             let at = protection.defaults.iter().position(|default| default.role == role && default.objects == objects);
             let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
-            granting.apply(&mut acl, role, role, privileges.whole.unwrap_or(all))?;
+            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all))?;
             let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
             protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
             pending.protect(place, protection);
@@ -357,8 +369,9 @@ pub fn alter_defaults(
 /// built-in default ACL.
 pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
     let defaults_of = |place: Securable| {
-        let is_it =
-            |known_acl: &&DefaultAcl| known_acl.role == owner && known_acl.objects == default_letter(object.class);
+        let is_it = |known_acl: &&DefaultAcl| {
+            known_acl.role == owner && known_acl.objects == default_acl_object_type(object.class)
+        };
         catalog.protection(&place).defaults.iter().find(is_it).map(|default| default.acl.clone())
     };
     let initial = default_acl(object.class, owner);
@@ -387,8 +400,9 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
         if object.class != Class::Database || object == catalog.own_database() {
             protection.defaults.retain_mut(|default| {
                 default.acl.items.retain(|item| item.grantee != role);
-                let is_initial =
-                    |class| default.objects == default_letter(class) && default.acl == default_acl(class, default.role);
+                let is_initial = |class| {
+                    default.objects == default_acl_object_type(class) && default.acl == default_acl(class, default.role)
+                };
                 let is_idle = match object.class {
                     Class::Schema => default.acl.items.is_empty(),
                     _ => [Class::Table, Class::Sequence, Class::Function, Class::Type, Class::Schema]

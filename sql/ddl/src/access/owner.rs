@@ -66,12 +66,12 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
     }
-    forget_dropped(pending);
+    remove_dropped_acls(pending);
     Ok(())
 }
 
 /// Removes the owner and ACL records of dropped objects, dropped columns and the objects of dropped databases.
-fn forget_dropped(pending: &mut PendingDdl) {
+fn remove_dropped_acls(pending: &mut PendingDdl) {
     let now = Arc::clone(&pending.catalog);
     let databases: Vec<_> = now.databases().collect();
     let database = now.searched().database;
@@ -162,12 +162,12 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
     }
     catalog.check_member(to)?;
-    transfer(pending, object, to).map(|()| None)
+    transfer_ownership(pending, object, to).map(|()| None)
 }
 
 /// Makes the role `to` the owner of an object and of its owned sequences. Fails with 42501 if the new owner lacks
 /// CREATE on the object's schema. For a schema or a database, the current user needs the right to create one.
-fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<()> {
+fn transfer_ownership(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     if object.class == Class::Database && !catalog.roles().may_create_databases(catalog.user()) {
         return Err(denied("permission denied to change owner of database"));
@@ -231,7 +231,7 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     }
     // Schemas go first: the new owner needs CREATE on them for their objects.
     owned.sort_by_key(|object| object.schema.is_some());
-    owned.iter().try_for_each(|object| transfer(pending, object, to))
+    owned.iter().try_for_each(|object| transfer_ownership(pending, object, to))
 }
 
 /// Returns an object's kind and name, such as `table t`, for error messages about dependencies.

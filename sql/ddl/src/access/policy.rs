@@ -93,7 +93,7 @@ pub async fn run(
             notices.extend(set_roles(&pending.catalog, &mut policy, clauses)?);
             for (condition, text) in [(&mut policy.using, &clauses.using), (&mut policy.check, &clauses.check)] {
                 let Some(text) = text else { continue };
-                let old = condition.replace(keep_condition(gateway, pending, &table, text, session_snapshot).await?);
+                let old = condition.replace(store_condition(gateway, pending, &table, text, session_snapshot).await?);
                 old.into_iter().for_each(|old| pending.drop_object(old));
             }
         }
@@ -137,7 +137,7 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
 }
 
 /// Stores a policy's condition as a hidden view, which tracks its dependencies. Returns the view's object id.
-async fn keep_condition(
+async fn store_condition(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     table: &Table,

@@ -52,15 +52,15 @@ pub async fn run(
         RoleStatement::Create { name, options } => {
             check_create(&catalog, options)?;
             create(client, &mut roles, name, options, settings, &mut notices).await?;
-            for change in first_memberships(name, options) {
+            for change in initial_memberships(name, options) {
                 notices.extend(membership::change(&catalog, &mut roles, &change)?);
             }
             "CREATE ROLE"
         }
         RoleStatement::Alter { role, options } => {
-            let role = altered(&catalog, &mut roles, role)?;
+            let role = role_to_alter(&catalog, &mut roles, role)?;
             check_alter(&catalog, role, options)?;
-            set(role, options, settings, &mut notices)?;
+            apply_options(role, options, settings, &mut notices)?;
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
@@ -72,13 +72,16 @@ pub async fn run(
             tag
         }
         RoleStatement::Set { role, database, assignment, tag } => {
-            set_default(&catalog, &mut roles, role.as_ref(), database.as_deref(), assignment, needs_superuser)?;
+            set_session_default(&catalog, &mut roles, role.as_ref(), database.as_deref(), assignment, needs_superuser)?;
             tag
         }
         RoleStatement::Comment { role, text } => {
-            let role = altered(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
+            let role = role_to_alter(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
             let lacks = lacks_create_role(&catalog);
-            refuse(&catalog, &[(role.superuser, "must be superuser"), (lacks, "must have CREATEROLE privilege")])?;
+            deny_unless_superuser(
+                &catalog,
+                &[(role.superuser, "must be superuser"), (lacks, "must have CREATEROLE privilege")],
+            )?;
             role.comment.clone_from(text);
             "COMMENT"
         }
@@ -99,14 +102,14 @@ pub async fn run(
         }
     };
     if roles != *before {
-        notices.extend(check_logins(&before, &roles)?);
-        put(pending, roles);
+        notices.extend(check_superuser_can_login(&before, &roles)?);
+        store_roles(pending, roles);
     }
     Ok((tag, notices))
 }
 
 /// The memberships that CREATE ROLE grants with IN ROLE, ADMIN and ROLE.
-fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
+fn initial_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
     let role_names = vec![RoleName::Named(name.to_owned())];
     [
         (&options.member_of, &role_names, false),
@@ -125,7 +128,7 @@ fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3]
 /// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
 /// superuser.
 fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
-    refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    deny_unless_superuser(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
     match value {
         Some(value) => roles.system_settings.insert(name.to_owned(), value.to_owned()),
         None => roles.system_settings.remove(name),
@@ -136,7 +139,7 @@ fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, 
 /// Runs ALTER SYSTEM SET or RESET for `hba`, and returns the command tag. Fails with 42501 unless the user is a
 /// superuser.
 fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&str>) -> SqlResult<&'static str> {
-    refuse(catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
+    deny_unless_superuser(catalog, &[(true, "permission denied to set parameter \"hba\"")])?;
     text.map(parse_rules).transpose()?;
     roles.login_rules = text.map(str::to_owned);
     Ok("ALTER SYSTEM")
@@ -144,7 +147,7 @@ fn set_login_rules(catalog: &CatalogSnapshot, roles: &mut Roles, text: Option<&s
 
 /// Runs ALTER SYSTEM RESET ALL, and returns the command tag. Fails with 42501 unless the user is a superuser.
 fn reset_system_settings(catalog: &CatalogSnapshot, roles: &mut Roles) -> SqlResult<&'static str> {
-    refuse(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
+    deny_unless_superuser(catalog, &[(true, "permission denied to perform ALTER SYSTEM RESET ALL")])?;
     roles.system_settings.clear();
     roles.placement.clear();
     Ok("ALTER SYSTEM")
@@ -161,7 +164,7 @@ fn grant_on_namespaces(
     namespaces: &[String],
     grantees: &[RoleName],
 ) -> SqlResult<&'static str> {
-    refuse(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
+    deny_unless_superuser(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
     let all = &mut roles.namespace_grants;
     for namespace in namespaces {
         kv::space::keys::check_name(namespace).map_err(|reason| SqlError::new(SqlState::INVALID_NAME, reason))?;
@@ -180,7 +183,7 @@ fn grant_on_namespaces(
 
 /// Sets or resets a placement parameter of the cluster. Fails with 42501 unless the user is a superuser.
 fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
-    refuse(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    deny_unless_superuser(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
     let mut roles = (**pending.catalog.roles()).clone();
     match value {
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
@@ -195,7 +198,7 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
 
 /// Fails with 55000 if a change of roles leaves no superuser able to log in. Returns a notice when the cluster's first
 /// password is set or its last one is removed. Does nothing if custom login rules (`hba`) are in use.
-fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
+fn check_superuser_can_login(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     if before.login_rules.is_some() || now.login_rules.is_some() {
         return Ok(None);
     }
@@ -207,10 +210,10 @@ fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
                 "Give a password without VALID UNTIL to a superuser that may log in first, for example to postgres.",
             ));
     }
-    Ok(turned(before, now))
+    Ok(password_auth_change_notice(before, now))
 }
 
-pub(crate) fn put(pending: &mut PendingDdl, mut roles: Roles) {
+pub(crate) fn store_roles(pending: &mut PendingDdl, mut roles: Roles) {
     if roles.secret.is_empty() {
         // Generate a random secret. Two version 4 UUIDs provide 244 random bits.
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
@@ -220,7 +223,7 @@ pub(crate) fn put(pending: &mut PendingDdl, mut roles: Roles) {
 
 /// Takes pairs of a condition and an error message. Fails with 42501 and the message of the first true condition,
 /// unless the user is a superuser.
-fn refuse(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
+fn deny_unless_superuser(catalog: &CatalogSnapshot, refusals: &[(bool, &str)]) -> SqlResult<()> {
     let first = refusals.iter().find(|(holds, _)| *holds && !catalog.is_superuser());
     first.map_or(Ok(()), |(_, message)| Err(denied(*message)))
 }
@@ -230,7 +233,7 @@ fn lacks_create_role(catalog: &CatalogSnapshot) -> bool {
 }
 
 fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<()> {
-    refuse(
+    deny_unless_superuser(
         catalog,
         &[
             (options.superuser == Some(true), "must be superuser to create superusers"),
@@ -245,7 +248,7 @@ fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<(
 fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) -> SqlResult<()> {
     let own_password =
         role.oid == catalog.user() && RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
-    refuse(
+    deny_unless_superuser(
         catalog,
         &[
             (
@@ -263,14 +266,14 @@ fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) ->
 }
 
 /// Returns the role that ALTER ROLE names. Fails with 42939 for a predefined role, and 42704 for an unknown one.
-fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
+fn role_to_alter<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
     let name = if let RoleName::Named(name) = name { name.clone() } else { roles.name_of(resolve(catalog, name)?) };
     check_reserved(&name, "Cannot alter reserved roles.")?;
-    existing(roles, &name)
+    find_role_mut(roles, &name)
 }
 
 /// Runs ALTER ROLE … SET or ALTER DATABASE … SET, which store a setting's default for new sessions.
-fn set_default(
+fn set_session_default(
     catalog: &CatalogSnapshot,
     roles: &mut Roles,
     role: Option<&RoleName>,
@@ -278,10 +281,10 @@ fn set_default(
     Assignment { name, value }: &Assignment,
     needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<()> {
-    let role = role.map(|role| altered(catalog, roles, role)).transpose()?.map(|role| role.oid);
+    let role = role.map(|role| role_to_alter(catalog, roles, role)).transpose()?.map(|role| role.oid);
     let database = database.map(|name| catalog.database(name)).transpose()?;
     match (role, &database) {
-        (Some(role), _) => refuse(
+        (Some(role), _) => deny_unless_superuser(
             catalog,
             &[
                 (roles.is_superuser(role), "must be superuser to alter superusers"),
@@ -289,11 +292,14 @@ fn set_default(
             ],
         )?,
         (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
-        (None, None) => refuse(catalog, &[(true, "must be superuser to alter settings globally")])?,
+        (None, None) => deny_unless_superuser(catalog, &[(true, "must be superuser to alter settings globally")])?,
     }
     let database = database.map(|database| database.id);
     if let Some(name) = name {
-        refuse(catalog, &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))])?;
+        deny_unless_superuser(
+            catalog,
+            &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))],
+        )?;
     }
     // RESET ALL by a non-superuser keeps the defaults that only a superuser may change.
     let is_meant = |default: &SettingDefault| {
@@ -310,7 +316,7 @@ fn set_default(
 }
 
 /// Returns a notice if the change turns password authentication on or off.
-fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
+fn password_auth_change_notice(before: &Roles, now: &Roles) -> Option<SqlError> {
     match (before.has_passwords(), now.has_passwords()) {
         (false, true) => {
             let message = "from now on every client is asked for a password";
@@ -336,17 +342,17 @@ async fn create(
     settings: RoleSettings<'_>,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
-    check_new(roles, name)?;
+    check_new_name(roles, name)?;
     roles.last_oid = catalog::store::allocate_role_oid(client, roles.last_oid).await?;
     let mut role =
         Role { oid: roles.last_oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() };
-    set(&mut role, options, settings, notices)?;
+    apply_options(&mut role, options, settings, notices)?;
     roles.all.push(role);
     Ok(())
 }
 
 /// Applies the options of CREATE or ALTER ROLE to a role.
-fn set(
+fn apply_options(
     role: &mut Role,
     options: &RoleOptions,
     settings: RoleSettings<'_>,
@@ -407,7 +413,7 @@ fn stored_password(password: &str, user: &str, hashes_by_md5: bool) -> Option<St
 }
 
 /// Returns "current user" or "session user" if the session uses the role in that way.
-fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
+fn session_usage(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
     let actor = catalog.searched().actor;
     [(actor.user, "current user"), (actor.session_user, "session user")]
         .into_iter()
@@ -416,12 +422,12 @@ fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
 }
 
 fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
-    let role = existing(roles, name)?.clone();
-    if let Some(user) = in_use(catalog, role.oid) {
+    let role = find_role_mut(roles, name)?.clone();
+    if let Some(user) = session_usage(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
     }
-    refuse(
+    deny_unless_superuser(
         catalog,
         &[
             (role.superuser, "must be superuser to rename superusers"),
@@ -431,8 +437,8 @@ fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, to: &str) ->
     if role.oid == POSTGRES_OID {
         return Err(SqlError::unsupported("another name for the role postgres"));
     }
-    check_new(roles, to)?;
-    let renamed = existing(roles, name)?;
+    check_new_name(roles, to)?;
+    let renamed = find_role_mut(roles, name)?;
     renamed.name = to.to_owned();
     let cleared = renamed.verifier.take_if(|_| role.has_md5_password());
     Ok(cleared
@@ -446,7 +452,7 @@ fn drop_role(
     if_exists: bool,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
-    refuse(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
+    deny_unless_superuser(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
     let Some(oid) = roles.named(name).map(|role| role.oid) else {
         if !if_exists {
             return Err(missing(name));
@@ -455,10 +461,10 @@ fn drop_role(
         notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
         return Ok(());
     };
-    if let Some(user) = in_use(catalog, oid) {
+    if let Some(user) = session_usage(catalog, oid) {
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
     }
-    refuse(catalog, &[(roles.is_superuser(oid), "must be superuser to drop superusers")])?;
+    deny_unless_superuser(catalog, &[(roles.is_superuser(oid), "must be superuser to drop superusers")])?;
     if oid <= LAST_SYSTEM_OID {
         let message = format!("cannot drop role {name} because it is required by the database system");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
@@ -475,12 +481,12 @@ fn drop_role(
     Ok(())
 }
 
-fn existing<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
+fn find_role_mut<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
     roles.all.iter_mut().find(|role| role.name == name).ok_or_else(|| missing(name))
 }
 
 /// Fails with 42939 if the name of a new role is reserved, or with 42710 if it is taken.
-fn check_new(roles: &Roles, name: &str) -> SqlResult<()> {
+fn check_new_name(roles: &Roles, name: &str) -> SqlResult<()> {
     check_reserved(name, "Role names starting with \"pg_\" are reserved.")?;
     match roles.named(name) {
         Some(_) => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists"))),

@@ -137,14 +137,18 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
 /// Checks the operators and the predicate of a new exclusion constraint, whose expressions are bound. Removes the
 /// operator classes that are the default for their keys, as PostgreSQL does not show them. Does nothing for another
 /// index.
-pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &mut CreateIndex) -> SqlResult<()> {
+pub(crate) fn resolve_operators(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    create: &mut CreateIndex,
+) -> SqlResult<()> {
     let Some(exclusion) = &create.exclusion else { return Ok(()) };
     for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
         let type_oid = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
         let found = catalog.class_of_key(&create.method, type_oid, key.class.as_ref())?;
         Element { of: type_oid, class: found.class, operator }.check()?;
         index_classes::check_equality(true, found, type_oid)?;
-        index_classes::store(key, found);
+        index_classes::set_key_class(key, found);
     }
     match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
         Some((column_type, _)) if column_type.pg_type != PgType::Bool => {
@@ -157,7 +161,7 @@ pub(crate) fn resolve(catalog: &CatalogSnapshot, table: &TableDescriptor, create
 }
 
 /// Checks the operators of an index's exclusion constraint again, after the type of a key has changed.
-pub(crate) fn check_retyped(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
+pub(crate) fn recheck_after_type_change(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
     let Some(exclusion) = index.exclusion_clause() else { return Ok(()) };
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
         let type_oid = key.column_type.pg_type.oid();

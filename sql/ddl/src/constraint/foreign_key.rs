@@ -21,7 +21,7 @@ use crate::{PendingDdl, index::joined};
 
 /// Returns the table that a foreign key of `child` references, which may be `child` itself. Fails with 42P01 if there
 /// is none.
-fn parent_of<'a>(
+fn referenced_table<'a>(
     catalog: &'a CatalogSnapshot,
     child: &'a TableDescriptor,
     clause: &ForeignKeyClause,
@@ -42,17 +42,17 @@ pub fn described(
     id: u32,
     taken_names: &[String],
 ) -> SqlResult<ForeignKeyDescriptor> {
-    let parent = parent_of(catalog, child, clause)?;
-    let columns = positions(child, &clause.columns)?;
+    let parent = referenced_table(catalog, child, clause)?;
+    let columns = column_positions(child, &clause.columns)?;
     let (referenced, index) = match clause.referenced.is_empty() {
         true if parent.primary_key.is_some() => (parent.key.clone(), PRIMARY_INDEX),
-        true if parent.has_primary_key() => return Err(never_sure(parent, "primary key")),
+        true if parent.has_primary_key() => return Err(deferrable_key_error(parent, "primary key")),
         true => {
             let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
         }
         false => {
-            let referenced = positions(parent, &clause.referenced)?;
+            let referenced = column_positions(parent, &clause.referenced)?;
             if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
                 let message = "foreign key referenced-columns list must not contain duplicates";
                 return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
@@ -71,12 +71,12 @@ pub fn described(
     }
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
-        check_not_assigned(clause)?;
+        check_generated_actions(clause)?;
     }
     Ok(ForeignKeyDescriptor {
         id,
         name,
-        set_on_delete: set_on_delete(child, clause)?,
+        set_on_delete: on_delete_set_columns(child, clause)?,
         columns,
         parent: parent.id,
         referenced,
@@ -106,7 +106,11 @@ fn check_persistence(child: &TableDescriptor, parent: &TableDescriptor) -> SqlRe
 
 /// Fails with 42P16 if SET UNLOGGED, or else SET LOGGED, would make a logged table reference an unlogged one, and for a
 /// temporary table.
-pub(crate) fn check_logging(catalog: &CatalogSnapshot, table: &TableDescriptor, unlogged: bool) -> SqlResult<()> {
+pub(crate) fn check_persistence_change(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    unlogged: bool,
+) -> SqlResult<()> {
     let (others, to, from) = match unlogged {
         true => (table.family.referrers.clone(), "unlogged", "logged"),
         false => (Vec::from_iter(table.foreign_keys.iter().map(|key| key.parent)), "logged", "unlogged"),
@@ -124,7 +128,7 @@ pub(crate) fn check_logging(catalog: &CatalogSnapshot, table: &TableDescriptor, 
 }
 
 /// Fails with 42601 if an action would assign to the referencing columns, of which one is generated.
-fn check_not_assigned(clause: &ForeignKeyClause) -> SqlResult<()> {
+fn check_generated_actions(clause: &ForeignKeyClause) -> SqlResult<()> {
     let event = match (clause.on_update, clause.on_delete) {
         (Action::Cascade | Action::SetNull | Action::SetDefault, _) => "UPDATE",
         (_, Action::SetNull | Action::SetDefault) => "DELETE",
@@ -134,7 +138,11 @@ fn check_not_assigned(clause: &ForeignKeyClause) -> SqlResult<()> {
 }
 
 /// Returns error 55000 for ALTER CONSTRAINT of the constraint `name` of `table`, which derives from `key` of `root`.
-pub(crate) fn not_alterable(table: &Table, name: &str, (root, key): (&Table, &ForeignKeyDescriptor)) -> SqlError {
+pub(crate) fn derived_constraint_error(
+    table: &Table,
+    name: &str,
+    (root, key): (&Table, &ForeignKeyDescriptor),
+) -> SqlError {
     let message = format!("cannot alter constraint \"{name}\" on relation \"{}\"", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail(format!(
@@ -144,8 +152,8 @@ pub(crate) fn not_alterable(table: &Table, name: &str, (root, key): (&Table, &Fo
         .with_hint("You may alter the constraint it derives from, instead.")
 }
 
-fn set_on_delete(child: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
-    positions(child, &clause.set_on_delete)?;
+fn on_delete_set_columns(child: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
+    column_positions(child, &clause.set_on_delete)?;
     if let Some(other) = clause.set_on_delete.iter().find(|name| !clause.columns.contains(name)) {
         let message = format!("column \"{other}\" referenced in ON DELETE SET action must be part of foreign key");
         return Err(SqlError::new(SqlState("42P10"), message));
@@ -153,7 +161,7 @@ fn set_on_delete(child: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResul
     Ok((0..clause.columns.len()).filter(|place| clause.set_on_delete.contains(&clause.columns[*place])).collect())
 }
 
-fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
+fn column_positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot have more than {MAX_KEY_COLUMNS} keys in a foreign key");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
@@ -173,7 +181,7 @@ fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>>
 
 /// Returns error 55000 for a reference to a deferrable key, whose temporary duplicates would make the parent row
 /// ambiguous.
-fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
+fn deferrable_key_error(parent: &TableDescriptor, kind: &str) -> SqlError {
     let message = format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -183,7 +191,7 @@ fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
 fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
         match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
-            true => never_sure(parent, "unique constraint"),
+            true => deferrable_key_error(parent, "unique constraint"),
             false => catalog::snapshot::links::no_unique_index(parent),
         }
     })
@@ -213,19 +221,22 @@ fn choose_name(
 
 /// Returns whether the types of a referencing and a referenced column are equal or both character strings, or
 /// whether an integer references an integer or a `numeric`.
-fn is_alike(from: PgType, to: PgType) -> bool {
+fn are_types_alike(from: PgType, to: PgType) -> bool {
     let texts = |pg_type: PgType| matches!(pg_type, PgType::Text | PgType::Varchar | PgType::Bpchar);
     from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
 }
 
 /// Returns whether a foreign key of `child` converts between types that are not [alike](is_alike).
-pub(crate) fn is_mixed(catalog: &CatalogSnapshot, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
+pub(crate) fn needs_type_conversion(
+    catalog: &CatalogSnapshot,
+    child: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+) -> bool {
     let base_type_at = |table: &TableDescriptor, at: usize| table.columns[at].column_type.pg_type.below_domains();
     catalog.by_id(key.parent).is_some_and(|parent| {
-        key.columns
-            .iter()
-            .zip(&key.referenced)
-            .any(|(child_column, other)| !is_alike(base_type_at(child, *child_column), base_type_at(parent, *other)))
+        key.columns.iter().zip(&key.referenced).any(|(child_column, other)| {
+            !are_types_alike(base_type_at(child, *child_column), base_type_at(parent, *other))
+        })
     })
 }
 
@@ -251,7 +262,7 @@ fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&Tab
     let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
     let [a, b] = [child_column, other].map(|column| column.column_type.pg_type);
     let [from, to] = [a, b].map(PgType::below_domains);
-    if is_alike(from, to) || converts_exactly(from, to) {
+    if are_types_alike(from, to) || converts_exactly(from, to) {
         return Ok(());
     }
     let is_time = |pg_type: PgType| matches!(pg_type, PgType::Date | PgType::Timestamp | PgType::TimestampTz);
@@ -306,7 +317,7 @@ pub async fn add(
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("This feature is not yet supported on partitioned tables."));
     }
-    put(gateway, pending, child, key, transaction).await
+    validate_and_store(gateway, pending, child, key, transaction).await
 }
 
 /// Copies a partitioned table's foreign key to a partition that has no equivalent one. Fails with 23503 if a row
@@ -326,16 +337,24 @@ pub async fn inherit(
     {
         return Ok(());
     }
-    let columns = positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
+    let columns =
+        column_positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
     let name = match partition.has_constraint(&key.name) {
         true => choose_name(&pending.catalog, partition, None, &columns, &[])?,
         false => key.name.clone(),
     };
     let id = gateway.new_ids(1).await?;
-    put(gateway, pending, partition, ForeignKeyDescriptor { id, name, columns, ..key.clone() }, transaction).await
+    validate_and_store(
+        gateway,
+        pending,
+        partition,
+        ForeignKeyDescriptor { id, name, columns, ..key.clone() },
+        transaction,
+    )
+    .await
 }
 
-async fn put(
+async fn validate_and_store(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     child: &Table,

@@ -77,7 +77,7 @@ pub async fn add(
 ) -> SqlResult<()> {
     match constraint {
         Constraint::Key(key @ KeyClause { using_index: Some(index), .. }) => {
-            add_using(gateway, pending, table, key, index, transaction).await
+            add_using_index(gateway, pending, table, key, index, transaction).await
         }
         Constraint::Key(key) if key.primary => {
             key.columns.iter().try_for_each(|name| table.place_of(name).map(drop))?;
@@ -94,7 +94,7 @@ pub async fn add(
 }
 
 /// Runs ADD CONSTRAINT … USING INDEX. A primary key rewrites the table; a deferrable constraint rebuilds the index.
-async fn add_using(
+async fn add_using_index(
     gateway: &Arc<Gateway>,
     pending: &mut PendingDdl,
     table: &Table,
@@ -192,7 +192,7 @@ async fn add_check(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
-    let taken_names: Vec<String> = names_of(table);
+    let taken_names: Vec<String> = constraint_names(table);
     let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
     if !not_valid {
         check_rows(gateway, pending, table, &described, transaction).await?;
@@ -204,7 +204,7 @@ async fn add_check(
     Ok(())
 }
 
-pub(crate) fn names_of(table: &TableDescriptor) -> Vec<String> {
+pub(crate) fn constraint_names(table: &TableDescriptor) -> Vec<String> {
     let checks = table.checks.iter().map(|check| &check.name);
     let keys = table.foreign_keys.iter().map(|key| &key.name);
     let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);
@@ -213,7 +213,7 @@ pub(crate) fn names_of(table: &TableDescriptor) -> Vec<String> {
 }
 
 /// Returns error 42704 for an unknown constraint.
-pub(crate) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
+pub(crate) fn unknown_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
     SqlError::new(
         SqlState::UNDEFINED_OBJECT,
         format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
@@ -228,8 +228,8 @@ pub async fn validate(
     name: &str,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let declared =
-        crate::partition::partition_constraint::key_of(&pending.catalog, table, name).map(|key| key.name.clone());
+    let declared = crate::partition::partition_constraint::foreign_key_of(&pending.catalog, table, name)
+        .map(|key| key.name.clone());
     let name = declared.as_deref().unwrap_or(name);
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
@@ -248,7 +248,7 @@ pub async fn validate(
             );
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        return Err(unknown(table, name));
+        return Err(unknown_constraint_error(table, name));
     };
     if key.validated {
         return Ok(());

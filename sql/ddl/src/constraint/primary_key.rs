@@ -45,7 +45,7 @@ pub async fn add_key(
     (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
     let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
     crate::table::hint::of_primary_key(&mut new, &included, &key.hints);
-    crate::table::alter::moved_columns(pending, table, &kept_positions);
+    crate::table::alter::remap_referenced_columns(pending, table, &kept_positions);
     let sources = kept_positions.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }

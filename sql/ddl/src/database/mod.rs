@@ -18,11 +18,11 @@ use pg::{DatabaseStatement, ObjectKind, RoleName, collation::DatabaseLocale};
 
 use super::PendingDdl;
 
-fn missing(name: &str) -> SqlError {
+fn unknown_database_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
 }
 
-fn check_free(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
+fn check_name_unused(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
     match catalog.database(name) {
         Ok(_) => Err(SqlError::new(SqlState::DUPLICATE_DATABASE, format!("database \"{name}\" already exists"))),
         Err(_) => Ok(()),
@@ -41,11 +41,11 @@ pub async fn run(
         DatabaseStatement::Create { name, owner, template, encoding, locale, is_template, connection_limit } => {
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
             pending.catalog.check_member(owner)?;
-            check_free(&pending.catalog, name)?;
+            check_name_unused(&pending.catalog, name)?;
             let template = self::template(all, template.as_deref())?;
             let locale = locale.applied_to(all.database_locale(template.id))?;
             check_locale(all, &template, &locale)?;
-            let locale = storable(gateway, locale).await?;
+            let locale = locale_to_store(gateway, locale).await?;
             let is_utf8 = |name: &String| ["utf8", "utf-8", "unicode", "6"].contains(&name.to_lowercase().as_str());
             if let Some(encoding) = encoding.as_ref().filter(|encoding| !is_utf8(encoding)) {
                 return Err(SqlError::unsupported(format!("a database with the encoding {encoding}")));
@@ -61,7 +61,7 @@ pub async fn run(
                 path: Vec::new(),
                 tables: Vec::new(),
                 objects: Vec::new(),
-                others: marks(gateway, *is_template).await?,
+                others: initial_flags(gateway, *is_template).await?,
                 rule_of: None,
                 is_bound: false,
                 properties: None,
@@ -75,7 +75,7 @@ pub async fn run(
             Ok(Vec::new())
         }
         DatabaseStatement::Rename { name, to } => rename(pending, name, to).map(|()| Vec::new()),
-        DatabaseStatement::Drop { name, if_exists, .. } => match changed(&pending.catalog, name) {
+        DatabaseStatement::Drop { name, if_exists, .. } => match database_to_drop_or_rename(&pending.catalog, name) {
             Ok(database) if database.is_template => {
                 Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop a template database"))
             }
@@ -96,7 +96,7 @@ pub async fn run(
             pending.catalog.database(name).map(|_| vec![notice])
         }
         DatabaseStatement::Comment { name, text } => {
-            comment(pending, pending.catalog.database(name)?.id, text);
+            set_comment(pending, pending.catalog.database(name)?.id, text);
             Ok(Vec::new())
         }
         DatabaseStatement::Alter { name, is_template, connection_limit } => {
@@ -111,9 +111,9 @@ fn rename(pending: &mut PendingDdl, name: &str, to: &str) -> SqlResult<()> {
     if pending.catalog.database(name)?.id == pending.catalog.searched().database {
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "current database cannot be renamed"));
     }
-    let database = changed(&pending.catalog, name)?;
-    check_free(&pending.catalog, to)?;
-    let object = pending.catalog.object(database.id).cloned().ok_or_else(|| missing(name))?;
+    let database = database_to_drop_or_rename(&pending.catalog, name)?;
+    check_name_unused(&pending.catalog, to)?;
+    let object = pending.catalog.object(database.id).cloned().ok_or_else(|| unknown_database_error(name))?;
     let version = object.version + 1;
     pending.put_object(Arc::new(ObjectDescriptor { name: to.to_owned(), version, ..(*object).clone() }));
     Ok(())
@@ -135,13 +135,13 @@ fn mark_template(pending: &mut PendingDdl, database: &Database, is_template: boo
 
 /// Returns the locale to store for a new database. Until the cluster version allows collations, a locale that sorts by
 /// bytes becomes the default one, which is how the older nodes understand it.
-async fn storable(gateway: &Gateway, locale: DatabaseLocale) -> SqlResult<DatabaseLocale> {
+async fn locale_to_store(gateway: &Gateway, locale: DatabaseLocale) -> SqlResult<DatabaseLocale> {
     let is_allowed = gateway.config().pd.cluster_version().await?.allows(proto::version::Feature::Collations);
     Ok(if is_allowed || locale.collation()?.collator.is_some() { locale } else { DatabaseLocale::default() })
 }
 
 /// Returns the marks of a new database.
-async fn marks(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
+async fn initial_flags(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
     let version = gateway.config().pd.cluster_version().await?;
     let marks = [
         (catalog::database::IS_TEMPLATE, is_template),
@@ -151,7 +151,7 @@ async fn marks(gateway: &Gateway, is_template: bool) -> SqlResult<Vec<String>> {
 }
 
 /// Sets a database's comment. An empty text removes it.
-fn comment(pending: &mut PendingDdl, database: u32, text: &str) {
+fn set_comment(pending: &mut PendingDdl, database: u32, text: &str) {
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.database_comments.insert(database, text.to_owned()).unwrap_or_default() != text {
         roles.database_comments.retain(|_, text| !text.is_empty());
@@ -196,7 +196,7 @@ fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLoc
 }
 
 /// Returns the named database, if it may be dropped or renamed.
-fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
+fn database_to_drop_or_rename(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
     let database = catalog.database(name)?;
     if database.id == catalog.searched().database {
         let message = "cannot drop the currently open database";
@@ -226,7 +226,7 @@ fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
     changes.dropped_objects.extend(objects.map(|object| object.id));
     pending.drop_object(database);
     limit_connections(pending, database, Some(-1));
-    comment(pending, database, "");
+    set_comment(pending, database, "");
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.defaults.extract_if(.., |default| default.database == Some(database)).count() > 0 {
         pending.put_roles(roles);

@@ -59,7 +59,7 @@ pub async fn load(
         CHUNK_BYTES,
     );
     let (mut reading, mut has_entries) = (BackfillScan::new(table, index, reader), false);
-    while let Some(entries) = reading.next(transaction).await? {
+    while let Some(entries) = reading.next_entries(transaction).await? {
         if !has_entries && !entries.is_empty() {
             gateway.note_garbage(garbage).await?;
             has_entries = true;
@@ -90,7 +90,7 @@ pub async fn load_at(
     let mut runs = Vec::new();
     for txn in [reader, older] {
         let (mut reading, mut entries) = (BackfillScan::new(table, index.clone(), txn), SortedRunBuilder::default());
-        while let Some(more) = reading.next(transaction).await? {
+        while let Some(more) = reading.next_entries(transaction).await? {
             more.iter().for_each(|entry| entries.push(&entry.key, &entry.value));
             if entries.bytes() >= CHUNK_BYTES {
                 return Ok(false);
@@ -109,8 +109,8 @@ pub async fn load_at(
 
 /// A table scan that turns rows into index entries.
 struct BackfillScan {
-    rows: TableCodec,
-    index: IndexCodec,
+    table_codec: TableCodec,
+    index_codec: IndexCodec,
     /// For each column of the table, whether the index needs it decoded.
     wanted_columns: Vec<bool>,
     row: Vec<Datum>,
@@ -125,11 +125,11 @@ impl BackfillScan {
         let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
         let wanted_columns = (0..table.columns.len()).map(is_wanted).collect();
         let (rows, row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
-        BackfillScan { rows, index, wanted_columns, row, scan }
+        BackfillScan { table_codec: rows, index_codec: index, wanted_columns, row, scan }
     }
 
     /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
-    async fn next(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
+    async fn next_entries(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
         // A scan that never has to wait would otherwise not notice a cancel until it ends.
         yield_now().await;
@@ -138,8 +138,13 @@ impl BackfillScan {
         for (key, value) in page.rows {
             // NULLs are not stored, so decoding would leave the previous row's values in their place.
             self.row.fill(Datum::Null);
-            self.rows.decode_into(&key, StoredValue::Shared(&value), Some(&self.wanted_columns), &mut self.row)?;
-            entries.extend(self.index.entries(&self.row, &key, &transaction.evaluator)?);
+            self.table_codec.decode_into(
+                &key,
+                StoredValue::Shared(&value),
+                Some(&self.wanted_columns),
+                &mut self.row,
+            )?;
+            entries.extend(self.index_codec.entries(&self.row, &key, &transaction.evaluator)?);
         }
         Ok(Some(entries))
     }
@@ -201,7 +206,7 @@ async fn fill_batch(
             last = Some((key, last.map_or(1, |(_, count)| count + 1)));
         }
     }
-    for (entry, row) in missing(&txn, target, index, entries).await? {
+    for (entry, row) in unwritten_entries(&txn, target, index, entries).await? {
         match if entry.unique {
             txn.insert(entry.key.clone(), entry.value)
         } else {
@@ -226,7 +231,7 @@ async fn fill_batch(
 
 /// Filters out the entries of a unique index that concurrent writers have already written. Fails with 23505 if an
 /// entry's key is taken by another row.
-async fn missing(
+async fn unwritten_entries(
     txn: &Txn,
     target: &Target,
     index: &IndexCodec,

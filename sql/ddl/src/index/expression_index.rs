@@ -70,7 +70,11 @@ fn check_vector(index: &ExpressionIndex) -> SqlResult<()> {
 
 /// Waits until the stores have built the graphs of a new vector index, so that its first searches are fast. Fails only
 /// if the statement is cancelled: a search builds any graph that is missing.
-async fn build_graphs(gateway: &Gateway, codec: &IndexCodec, transaction: &DdlTransaction<'_>) -> SqlResult<()> {
+async fn wait_for_vector_graphs(
+    gateway: &Gateway,
+    codec: &IndexCodec,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
     let Some(index) = codec.vector() else { return Ok(()) };
     let built = transaction.guard.run(async {
         if let Err(error) = gateway.client().build_graphs(codec.form().range(), index.encode().into()).await {
@@ -82,7 +86,7 @@ async fn build_graphs(gateway: &Gateway, codec: &IndexCodec, transaction: &DdlTr
 }
 
 /// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
-fn parameters(prefix: &str, list: &[Parameter]) -> String {
+fn format_parameters(prefix: &str, list: &[Parameter]) -> String {
     let format_parameter = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
         word if quoted(word) == word => format!("{}={word}", quoted(name)),
         other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
@@ -96,7 +100,7 @@ fn parameters(prefix: &str, list: &[Parameter]) -> String {
 
 /// Returns the result type of an index expression or predicate. Fails with 42P17 unless all its functions are
 /// IMMUTABLE. `part` is "expression" or "predicate", for that error message.
-fn immutable_type(
+fn immutable_result_type(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     text: &str,
@@ -111,15 +115,15 @@ fn immutable_type(
 }
 
 /// Rechecks a table's expression and partial indexes after a column's type has changed, and updates their key types.
-pub(crate) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
+pub(crate) fn update_key_types(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
     let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
     catalog.put(bare.clone().into());
     for index in &mut table.expression_indexes {
-        index.predicate.as_deref().map(|text| immutable_type(&catalog, &bare, text, "predicate")).transpose()?;
+        index.predicate.as_deref().map(|text| immutable_result_type(&catalog, &bare, text, "predicate")).transpose()?;
         for key in &mut index.keys {
-            key.column_type = immutable_type(&catalog, &bare, &key.expr, "expression")?;
+            key.column_type = immutable_result_type(&catalog, &bare, &key.expr, "expression")?;
         }
-        crate::constraint::exclusion::check_retyped(&catalog, index)?;
+        crate::constraint::exclusion::recheck_after_type_change(&catalog, index)?;
         check_vector(index)?;
     }
     Ok(())
@@ -132,7 +136,7 @@ fn build_descriptor(
 ) -> SqlResult<ExpressionIndex> {
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
-    let immutable = |text: &str, part: &str| immutable_type(catalog, table, text, part);
+    let immutable = |text: &str, part: &str| immutable_result_type(catalog, table, text, part);
     let (mut keys, mut key_texts, mut parts) = (Vec::new(), Vec::new(), Vec::new());
     for key in &create.keys {
         let (text, label) = match key.column() {
@@ -156,7 +160,7 @@ fn build_descriptor(
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let class = operator_class(key);
+        let class = format_operator_class(key);
         let order = order_words(key.descending, key.nulls_first);
         key_texts.push(format!("{label}{class}{order}"));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
@@ -183,7 +187,7 @@ fn build_descriptor(
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
     let nulls_distinct = !create.nulls_not_distinct;
     let (unique, entries) =
-        (create.unique, if create.unique { IndexEntryKind::Values } else { entries(&method, &keys) });
+        (create.unique, if create.unique { IndexEntryKind::Values } else { entry_kind(&method, &keys) });
     Ok(ExpressionIndex {
         id: 0,
         name,
@@ -202,7 +206,7 @@ fn build_descriptor(
     })
 }
 
-fn entries(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
+fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
     let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
     match method {
         "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
@@ -241,13 +245,15 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
     let included = Vec::from_iter(create.included.iter().map(|name| quoted(name)));
     let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
     let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
-    let options = format!("{included}{nulls}{}", parameters(" WITH", &create.parameters));
+    let options = format!("{included}{nulls}{}", format_parameters(" WITH", &create.parameters));
     format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 
 /// Returns the key's operator class and its options, with a leading space.
-fn operator_class(key: &IndexKey) -> String {
-    key.class.as_ref().map_or_else(String::new, |name| format!(" {name}{}", parameters("", &key.class_parameters)))
+fn format_operator_class(key: &IndexKey) -> String {
+    key.class
+        .as_ref()
+        .map_or_else(String::new, |name| format!(" {name}{}", format_parameters("", &key.class_parameters)))
 }
 
 /// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind
@@ -266,7 +272,7 @@ pub async fn create(
         *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
         crate::access::authorize::index_expression(&pending.catalog, table, text)?;
     }
-    crate::constraint::exclusion::resolve(&pending.catalog, table, &mut bound)?;
+    crate::constraint::exclusion::resolve_operators(&pending.catalog, table, &mut bound)?;
     let create = &bound;
     let mut on_expressions = ExpressionIndex { id, ..build_descriptor(&pending.catalog, table, create)? };
     if has_class_terms(gateway, create, &on_expressions).await? {
@@ -297,7 +303,7 @@ pub async fn create(
             }
             false => index::fill_in(gateway, pending, table, new, codec.clone(), transaction).await?,
         }
-        build_graphs(gateway, &codec, transaction).await?;
+        wait_for_vector_graphs(gateway, &codec, transaction).await?;
         return Ok(None);
     }
     pending.put(Arc::new(new));

@@ -14,7 +14,11 @@ use crate::PendingDdl;
 
 /// Returns `create` with its operator classes in their stored form: none for a default class without options, and the
 /// qualified name for that of an extension. Fails as [`CatalogSnapshot::class_of_key`] does.
-pub(crate) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &CreateIndex) -> SqlResult<CreateIndex> {
+pub(crate) fn resolve_operator_classes(
+    pending: &PendingDdl,
+    table: &TableDescriptor,
+    create: &CreateIndex,
+) -> SqlResult<CreateIndex> {
     let (catalog, mut resolved) = (&pending.catalog, create.clone());
     let method = expression_index::access_method(catalog, create)?;
     if method != "btree" {
@@ -38,13 +42,13 @@ pub(crate) fn resolve(pending: &PendingDdl, table: &TableDescriptor, create: &Cr
         };
         let found = catalog.class_of_key(&method, type_oid, key.class.as_ref())?;
         check_equality(create.unique, found, type_oid)?;
-        store(key, found);
+        set_key_class(key, found);
     }
     Ok(resolved)
 }
 
 /// Writes the class of a key in its stored form.
-pub(crate) fn store(key: &mut IndexKey, found: KeyClass<'_>) {
+pub(crate) fn set_key_class(key: &mut IndexKey, found: KeyClass<'_>) {
     key.class = (!found.is_default || !key.class_parameters.is_empty()).then(|| found.stored_name());
 }
 
@@ -60,7 +64,11 @@ pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, type_oid: u32
 
 /// Checks the classes of a table's index keys after its column at position `at` has got another type. Fails with 42804
 /// if a class does not accept the new type, and with 42704 if that has no default class.
-pub(crate) fn check_retyped(catalog: &CatalogSnapshot, table: &TableDescriptor, at: usize) -> SqlResult<()> {
+pub(crate) fn recheck_after_type_change(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    at: usize,
+) -> SqlResult<()> {
     for index in indexes::of(table) {
         let method = index.on_expressions.map_or("btree", |expression_index| expression_index.method());
         for (place, column) in index.columns.iter().enumerate() {

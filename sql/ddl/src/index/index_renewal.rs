@@ -24,7 +24,9 @@ use crate::{
     PendingDdl, comment, index, object,
     partition::{
         DdlScope, check_keys,
-        partition_index::{add_link, change, copy, current, find_index, name_of_copy, set_incomplete},
+        partition_index::{
+            add_link, clone_parent_index, current_table, find_index, name_of_copy, set_incomplete, update_descriptor,
+        },
     },
     table::alter,
 };
@@ -44,10 +46,10 @@ pub(crate) async fn run(
     let members = before.descendants(id);
     for table in members.iter().copied() {
         let links = index_links(&before, table);
-        for index_id in table.index_ids().into_iter().filter(|index_id| reads(table, *index_id, &columns)) {
+        for index_id in table.index_ids().into_iter().filter(|index_id| reads_any_column(table, *index_id, &columns)) {
             if table.annotation(AnnotationKind::IndexColumnNames, index_id).is_some() {
-                let now = current(pending, table.id)?;
-                change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, None));
+                let now = current_table(pending, table.id)?;
+                update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, None));
             }
             if table.family.partitioned_by.is_some() && links.iter().all(|link| link.own != index_id) {
                 roots.push((table, index_id));
@@ -58,20 +60,20 @@ pub(crate) async fn run(
         let mut dropped = Vec::new();
         for (partition, index_id) in index_tree(&before, root, above).into_iter().skip(1) {
             let is_orphan = before.partitioned(partition).is_some_and(|parent| dropped.contains(&parent.id));
-            if release(pending, partition, index_id, root, above, is_orphan)? {
+            if reset_partition_index(pending, partition, index_id, root, above, is_orphan)? {
                 dropped.push(partition);
             }
         }
     }
     for (root, above) in roots.iter().copied() {
-        let comment = notes(&before, root, oids::index(root, above)).pop().map(|(_, text)| text);
-        renew(place, pending, root.id, above, comment.as_deref()).await?;
+        let comment = comments(&before, root, oids::index(root, above)).pop().map(|(_, text)| text);
+        recreate_on_partitions(place, pending, root.id, above, comment.as_deref()).await?;
     }
     members.into_iter().filter(|_| !roots.is_empty()).try_for_each(|table| object::follow(pending, table))
 }
 
 /// Returns whether the index `id` reads one of these columns.
-fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
+fn reads_any_column(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
     let Some(index) = find_index(table, id) else { return false };
     let is_named = |name: &String| columns.contains(&name.as_str());
     let mut texts = index.on_expressions.into_iter().flat_map(|expression_index| {
@@ -82,13 +84,13 @@ fn reads(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool {
 }
 
 /// Returns the object id and the text of each comment on the index or constraint of `table` that has this oid.
-fn notes(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u32, String)> {
+fn comments(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u32, String)> {
     let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(catalog, note)?)));
     all.filter(|(_, comment)| comment.subject.oid == oid).map(|(id, comment)| (id, comment.text)).collect()
 }
 
 /// Returns what may differ between an index and those attached to it: the order of each key, and the parameters.
-fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<String>)> {
+fn partition_options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<String>)> {
     let index = find_index(table, id)?;
     let keys = index.columns.iter().filter_map(|column| column.key.as_ref());
     let parameters = index
@@ -100,7 +102,7 @@ fn options(table: &TableDescriptor, id: u32) -> Option<(Vec<[bool; 2]>, Vec<Stri
 /// Takes from the index `index_id` of a partition its name and all that a copy of the index `above` of `root` would
 /// lack. Drops it if it is invalid, has other options or has lost its parent (`is_orphan`), unless a constraint needs
 /// it or one below it. Returns whether it was dropped.
-fn release(
+fn reset_partition_index(
     pending: &mut PendingDdl,
     partition: u32,
     index_id: u32,
@@ -108,18 +110,20 @@ fn release(
     above: u32,
     is_orphan: bool,
 ) -> SqlResult<bool> {
-    let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, partition)?);
+    let (catalog, table) = (Arc::clone(&pending.catalog), current_table(pending, partition)?);
     let Some(name) = find_index(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
     let oid = oids::index(&table, index_id);
     for subject in [oid, oids::key_constraint(&table, index_id)] {
-        notes(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
+        comments(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
     }
     let is_needed = |(id, index_id): (u32, u32)| {
         let is_referenced =
             |table: &Table| catalog.keys_on(table).iter().any(|(_, key)| (key.parent, key.index) == (id, index_id));
         catalog.by_id(id).is_some_and(|table| table.is_key_index(index_id) || is_referenced(table))
     };
-    let differs = is_orphan || !table.is_valid_index(index_id) || options(&table, index_id) != options(root, above);
+    let differs = is_orphan
+        || !table.is_valid_index(index_id)
+        || partition_options(&table, index_id) != partition_options(root, above);
     if differs && !index_tree(&catalog, &table, index_id).into_iter().any(is_needed) {
         match table.indexes.iter().any(|index| index.id == index_id) {
             true => index::remove(pending, &table, index_id),
@@ -129,7 +133,7 @@ fn release(
     }
     let parameters =
         |id: u32| if id == PRIMARY_INDEX { AnnotationKind::KeyParameters } else { AnnotationKind::Parameters };
-    change(pending, &table, |new| {
+    update_descriptor(pending, &table, |new| {
         new.annotate(parameters(index_id), index_id, root.annotation(parameters(above), above).map(str::to_owned));
         new.annotate(AnnotationKind::IndexStatistics, oid, None);
         new.annotate(AnnotationKind::InheritedIndex, index_id, table.stored_index_links().map(|_| String::new()));
@@ -141,13 +145,13 @@ fn release(
         }
     });
     // No name in SQL has a NUL, so the placeholder is free.
-    let table = current(pending, partition)?;
+    let table = current_table(pending, partition)?;
     alter::rename_relation(pending, &table, &name, &format!("\0{oid}")).map(|()| false)
 }
 
 /// Gives each partition below `parent` a copy of the index `above`, or a generated name for the one that it has kept.
 /// Each gets the `comment` of the topmost index.
-fn renew<'a>(
+fn recreate_on_partitions<'a>(
     place: DdlScope<'a>,
     pending: &'a mut PendingDdl,
     parent: u32,
@@ -155,15 +159,15 @@ fn renew<'a>(
     comment: Option<&'a str>,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
-        let parent = current(pending, parent)?;
+        let parent = current_table(pending, parent)?;
         for id in parent.family.children.iter().copied() {
-            let table = current(pending, id)?;
+            let table = current_table(pending, id)?;
             let index_id = match rename_copy(pending, &table, &parent, above)? {
                 Some(index_id) => index_id,
                 None => {
-                    let index_id = Box::pin(copy(place, pending, &table, &parent, above)).await?;
+                    let index_id = Box::pin(clone_parent_index(place, pending, &table, &parent, above)).await?;
                     check_keys(pending, id)?;
-                    let table = current(pending, id)?;
+                    let table = current_table(pending, id)?;
                     add_link(pending, &table, IndexLink { own: index_id, above }, true);
                     index_id
                 }
@@ -173,10 +177,10 @@ fn renew<'a>(
                     (Address::relation(oids::index(&table, index_id)), place.gateway.new_ids(1).await?);
                 comment::put(pending, note, (subject, Securable::table(&table)), text.to_owned())?;
             }
-            renew(place, pending, id, index_id, comment).await?;
+            recreate_on_partitions(place, pending, id, index_id, comment).await?;
         }
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
-            let parent = current(pending, parent.id)?;
+            let parent = current_table(pending, parent.id)?;
             set_incomplete(pending, &parent, above, false);
         }
         Ok(())

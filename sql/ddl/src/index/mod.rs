@@ -71,7 +71,7 @@ pub struct UniqueClause {
 /// Resolves the columns of a UNIQUE or PRIMARY KEY constraint. Fails with 42703 for an unknown column, 42701 for a
 /// repeated one, and 54011 for too many.
 pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
-    let found = positions(&key.columns, columns, "named in key")?;
+    let found = key_positions(&key.columns, columns, "named in key")?;
     if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
         let kind = if key.primary { "primary key" } else { "unique" };
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
@@ -83,7 +83,7 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
         hints,
         name: key.name.clone(),
         columns: found,
-        included: included(&key.included, columns)?,
+        included: include_positions(&key.included, columns)?,
         nulls_distinct: !key.nulls_not_distinct,
         deferral: key.deferral,
         primary: key.primary,
@@ -96,7 +96,7 @@ fn plain_column_name(key: &IndexKey) -> SqlResult<String> {
 }
 
 /// Returns the positions of the named key columns. `reason` is inserted into the message of error 42703.
-fn positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> SqlResult<Vec<usize>> {
+fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
         return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
@@ -115,7 +115,7 @@ fn positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -> Sq
 }
 
 /// Returns the positions of the INCLUDE columns. Fails with 42703 for an unknown column.
-fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
+fn include_positions(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
     let position = |name: &String| {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
         at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
@@ -221,7 +221,7 @@ pub async fn create(
             .map(|()| None);
     }
     check_no_system_column(&table, create)?;
-    let create = &index_classes::resolve(pending, &table, create)?;
+    let create = &index_classes::resolve_operator_classes(pending, &table, create)?;
     create.keys.iter().try_for_each(|key| crate::table::hint::check_class_parameters(key, &create.method))?;
     if expression_index::is_expression_index(create, &table) {
         if crate::table::hint::hash_shards(&create.parameters)?.0 > 0 {
@@ -291,13 +291,13 @@ fn build_descriptor(
     create: &CreateIndex,
 ) -> SqlResult<IndexDescriptor> {
     let names = create.keys.iter().map(plain_column_name).collect::<SqlResult<Vec<_>>>()?;
-    let positions = positions(&names, &table.columns, "")?;
+    let positions = key_positions(&names, &table.columns, "")?;
     let column = |(at, key): (&usize, &IndexKey)| IndexColumn {
         at: *at,
         descending: key.descending,
         nulls_first: key.nulls_first,
     };
-    let included = included(&create.included, &table.columns)?;
+    let included = include_positions(&create.included, &table.columns)?;
     let name = match &create.name {
         Some(name) => name.clone(),
         None => {
@@ -398,13 +398,13 @@ pub async fn build_concurrently(
     };
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
-    let (_, version) = change(gateway, table.id, Some(table.version), add).await?;
+    let (_, version) = update_descriptor(gateway, table.id, Some(table.version), add).await?;
     let lock_request = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let filled = transaction.guard.run(async {
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
         let write = |table: &mut TableDescriptor| set_state(table, index, false, false);
-        let (written, version) = change(gateway, table.id, None, write).await?;
+        let (written, version) = update_descriptor(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &lock_request).await?;
         // `written` is the descriptor as stored: its schema name has a database prefix, and its functions are not
@@ -418,7 +418,7 @@ pub async fn build_concurrently(
         return Err(error);
     }
     let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
-    let (table, version) = change(gateway, table.id, None, open).await?;
+    let (table, version) = update_descriptor(gateway, table.id, None, open).await?;
     gateway.publish(version).await?;
     match table.stored_indexes().any(|(id, _)| id == index) {
         true => Ok(()),
@@ -428,7 +428,7 @@ pub async fn build_concurrently(
 
 /// Changes a table's descriptor in a separate transaction. Returns the new descriptor and the catalog version to
 /// publish. Fails with 40001 if the table's version is no longer `expected`.
-pub(crate) async fn change(
+pub(crate) async fn update_descriptor(
     gateway: &Gateway,
     id: u32,
     expected: Option<u64>,
@@ -467,11 +467,14 @@ pub(crate) async fn change(
 
 /// Returns an index whose concurrent build has failed to the delete-only state, in which it constrains no write.
 pub async fn abandon_build(gateway: &Gateway, table: u32, index: u32) {
-    let changed =
-        match change(gateway, table, None, |table: &mut TableDescriptor| set_state(table, index, false, true)).await {
-            Ok((_, version)) => gateway.publish(version).await,
-            Err(error) => Err(error),
-        };
+    let changed = match update_descriptor(gateway, table, None, |table: &mut TableDescriptor| {
+        set_state(table, index, false, true)
+    })
+    .await
+    {
+        Ok((_, version)) => gateway.publish(version).await,
+        Err(error) => Err(error),
+    };
     if let Err(error) = changed {
         tracing::warn!(table, index, %error, "writers go on maintaining an index that could not be built");
     }

@@ -41,7 +41,7 @@ pub(crate) async fn run(
     let used = names.object(id + 1).map(|class| class.objects).unwrap_or_default();
     let mut changed = BTreeSet::new();
     for object_id in existing.into_iter().chain([id, id + 1]) {
-        if store(pending, &names, object_id, used.contains(&object_id))? {
+        if store_if_changed(pending, &names, object_id, used.contains(&object_id))? {
             changed.insert(object_id);
         }
     }
@@ -51,7 +51,7 @@ pub(crate) async fn run(
 
 /// Stores the class or family `id` as `names` has it, if that differs from its descriptor or `is_forced`. Returns
 /// whether it has stored anything.
-fn store(pending: &mut PendingDdl, names: &AnalyzerCatalog, id: u32, is_forced: bool) -> SqlResult<bool> {
+fn store_if_changed(pending: &mut PendingDdl, names: &AnalyzerCatalog, id: u32, is_forced: bool) -> SqlResult<bool> {
     let Some(now) = names.object(id) else { return Ok(false) };
     if !pending.catalog.has_schema(&now.schema) {
         return Err(SqlError::unsupported(format!("an operator class or family in schema {}", now.schema)));
@@ -84,7 +84,7 @@ pub(crate) fn remove_members(
         for member in members.iter().filter(|member| object_of(member.oid) == Some(*id)) {
             names = names.without(*member)?;
         }
-        store(pending, &names, *id, false)?;
+        store_if_changed(pending, &names, *id, false)?;
     }
     Ok(families)
 }

@@ -24,7 +24,7 @@ use table::{
     write::{RowLocking, Target},
 };
 
-use super::{change, not_created, set_state};
+use super::{not_created, set_state, update_descriptor};
 use crate::integrity::index::{Batches, ExpectedEntry, IndexComparison};
 
 /// Maximum number of passes in which REINDEX CONCURRENTLY compares the index with the table and repairs it. More than
@@ -61,7 +61,7 @@ pub struct Rebuild<'a> {
 impl Rebuild<'_> {
     /// Rebuilds the index in `txn`, while no other transaction writes the table.
     pub async fn within(self, txn: &Txn, locking: Option<&RowLocking>) -> SqlResult<()> {
-        self.pass(txn, RepairTransactions::Transaction(txn, locking)).await.map(drop)
+        self.run_repair_pass(txn, RepairTransactions::Transaction(txn, locking)).await.map(drop)
     }
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
@@ -78,7 +78,7 @@ impl Rebuild<'_> {
                 self.beside_writers(gateway).await?;
             }
             let step = |table: &mut TableDescriptor| set_state(table, index.id, public, only_pruned);
-            let (changed, catalog_version) = change(gateway, table, version, step).await?;
+            let (changed, catalog_version) = update_descriptor(gateway, table, version, step).await?;
             version = Some(changed.version);
             gateway.publish(catalog_version).await?;
             if !public {
@@ -92,7 +92,7 @@ impl Rebuild<'_> {
     /// maintain the index.
     pub async fn beside_writers(self, gateway: &Gateway) -> SqlResult<()> {
         for _ in 0..MAX_PASSES {
-            if !self.pass(&gateway.client().begin().await?, RepairTransactions::Batches(gateway)).await? {
+            if !self.run_repair_pass(&gateway.client().begin().await?, RepairTransactions::Batches(gateway)).await? {
                 return Ok(());
             }
         }
@@ -104,23 +104,28 @@ impl Rebuild<'_> {
     }
 
     /// Repairs the differences between index and table that `txn` sees. Returns whether there were any.
-    async fn pass(self, txn: &Txn, destination: RepairTransactions<'_>) -> SqlResult<bool> {
-        let (expected, missing) = self.sweep(txn, self.target.table.rows(), destination).await?;
+    async fn run_repair_pass(self, txn: &Txn, destination: RepairTransactions<'_>) -> SqlResult<bool> {
+        let (expected, missing) = self.repair_range(txn, self.target.table.rows(), destination).await?;
         let present =
             if matches!(destination, RepairTransactions::Transaction(..)) { expected } else { expected - missing };
         if self.comparison(txn).entry_count().await? == present {
             return Ok(missing > 0);
         }
-        self.sweep(txn, self.index.form().range(), destination).await.map(|_| true)
+        self.repair_range(txn, self.index.form().range(), destination).await.map(|_| true)
     }
 
     /// Scans `range`, which holds either the table's rows or the index's entries, and repairs the index accordingly.
     /// Returns the number of entries that the scanned rows need, and the number of repairs.
-    async fn sweep(self, txn: &Txn, range: KeyRange, destination: RepairTransactions<'_>) -> SqlResult<(usize, usize)> {
+    async fn repair_range(
+        self,
+        txn: &Txn,
+        range: KeyRange,
+        destination: RepairTransactions<'_>,
+    ) -> SqlResult<(usize, usize)> {
         let (mut batches, mut counts) = (Batches::new(&txn.as_statement(), range), (0, 0));
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
-            let (expected, writes) = self.differences(txn, batch).await?;
+            let (expected, writes) = self.repair_writes(txn, batch).await?;
             counts = (counts.0 + expected, counts.1 + writes.len());
             match destination {
                 _ if writes.is_empty() => {}
@@ -133,7 +138,7 @@ impl Rebuild<'_> {
 
     /// Returns the writes that repair the index for one batch, which holds either table rows or index entries. For a
     /// batch of rows, also returns how many index entries they should have.
-    async fn differences(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, IndexWrites)> {
+    async fn repair_writes(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, IndexWrites)> {
         let comparison = self.comparison(txn);
         if batch.first().is_some_and(|(key, _)| self.index.form().range().contains(key)) {
             return Ok((0, comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect()));
@@ -177,7 +182,7 @@ impl Rebuild<'_> {
         let txn = gateway.client().begin().await?;
         let values = txn.get_many(keys).await?;
         let batch = Vec::from_iter(keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))));
-        write(&txn, None, self.differences(&txn, batch).await?.1).await?;
+        write(&txn, None, self.repair_writes(&txn, batch).await?.1).await?;
         match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
             Ok(_) => Ok(()),
             Err(kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {

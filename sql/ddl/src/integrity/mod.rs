@@ -154,7 +154,7 @@ impl TableCheck<'_> {
             rows.iter().for_each(|row| self.check_row(row));
             self.check_domains(&rows);
             for (index, present) in &mut indexes {
-                *present += self.check_entries_of(index, &keys, &rows).await?;
+                *present += self.check_index_entries(index, &keys, &rows).await?;
             }
             self.check_foreign_keys(&rows).await?;
         }
@@ -223,7 +223,12 @@ impl TableCheck<'_> {
     }
 
     /// Looks up the entries of rows in an index. Returns how many are present.
-    async fn check_entries_of(&mut self, index: &IndexCodec, keys: &[Bytes], rows: &[Vec<Datum>]) -> SqlResult<usize> {
+    async fn check_index_entries(
+        &mut self,
+        index: &IndexCodec,
+        keys: &[Bytes],
+        rows: &[Vec<Datum>],
+    ) -> SqlResult<usize> {
         let (name, mut expected) = (Some(index.descriptor.name.as_str()), Vec::new());
         let comparison = IndexComparison { txn: self.txn, rows: &self.target.codec, index, evaluator: self.evaluator };
         for (key, row) in keys.iter().zip(rows) {

@@ -42,7 +42,7 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
 }
 
 /// Returns whether the column at position `at` has the domain `id` as its type, or a domain over it.
-fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
+fn column_has_domain(table: &Table, at: usize, id: u32) -> bool {
     let type_row = pg::types::row(table.columns[at].column_type.pg_type.oid());
     let bases = std::iter::successors(type_row, |row| pg::types::row(row.base));
     bases.take_while(|row| row.kind == b'd').any(|row| object_of(row.oid) == Some(id))
@@ -53,12 +53,12 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
     let validates = !alter.is_not_valid
         && matches!(alter.change, DomainChange::NotNull(true) | DomainChange::Add(..) | DomainChange::Validate(_));
     let Some(domain) = find(catalog, alter).ok().filter(|_| validates) else { return Vec::new() };
-    let checked = columns(catalog, domain.id).filter(|(table, at)| is_of_domain(table, *at, domain.id));
+    let checked = columns(catalog, domain.id).filter(|(table, at)| column_has_domain(table, *at, domain.id));
     checked.map(|(table, _)| (table.id, Mode::Share)).collect()
 }
 
 /// Returns `change` with the names in its new expression resolved for the domain `id`.
-fn bound(
+fn bind_change(
     catalog: &CatalogSnapshot,
     id: u32,
     change: &DomainChange,
@@ -78,7 +78,7 @@ fn bound(
 /// Runs ALTER DOMAIN, adding its changes to `pending`. Returns the notice for the client, if any.
 pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let old = Arc::clone(find(&pending.catalog, alter)?);
-    let change = bound(&pending.catalog, old.id, &alter.change, place.session_snapshot)?;
+    let change = bind_change(&pending.catalog, old.id, &alter.change, place.session_snapshot)?;
     let clauses = match analyzer_catalog::about(old.id, &pending.catalog)?
         .deparsing_aliases(None)?
         .altered_domain(old.id, &change)
@@ -153,7 +153,7 @@ async fn check_rows(
         _ => return Ok(()),
     };
     let column = &table.columns[at];
-    if !is_of_domain(table, at, domain.id) {
+    if !column_has_domain(table, at, domain.id) {
         let message =
             format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", domain.name, table.name, column.name);
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

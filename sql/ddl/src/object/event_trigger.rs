@@ -16,7 +16,7 @@ use pg::{
 };
 use system::object_address;
 
-use crate::{PendingDdl, replication::publication::check_unused};
+use crate::{PendingDdl, replication::publication::check_name_unused};
 
 /// Runs a statement about an event trigger, adding its changes to `pending`. Returns the command tag.
 pub async fn run(
@@ -30,7 +30,7 @@ pub async fn run(
             return Err(denied(format!("permission denied to create event trigger \"{name}\""))
                 .with_hint("Must be superuser to create an event trigger."));
         }
-        check_unused(&catalog, Class::EventTrigger, name)?;
+        check_name_unused(&catalog, Class::EventTrigger, name)?;
         let objects = vec![trigger_function(&catalog, function)?];
         let (event, tags) = (event.name().to_owned(), tags.clone());
         let properties =
@@ -48,7 +48,7 @@ pub async fn run(
         EventTriggerAction::Enable(letter) => trigger.enabled = u32::from(*letter),
         EventTriggerAction::Comment(text) => trigger.comment.clone_from(text),
         EventTriggerAction::Rename(new) => {
-            check_unused(&catalog, Class::EventTrigger, new)?;
+            check_name_unused(&catalog, Class::EventTrigger, new)?;
             name.clone_from(new);
         }
     }
@@ -61,15 +61,19 @@ pub async fn run(
 fn trigger_function(catalog: &Arc<CatalogSnapshot>, name: &[String]) -> SqlResult<u32> {
     let reference = ObjectReference { arguments: Some(Vec::new()), ..ObjectReference::new("function", name.to_vec()) };
     let Some(id) = pg::oids::object_of(object_address::resolve(catalog, &reference)?.oid) else {
-        return Err(wrong_result(name));
+        return Err(wrong_return_type_error(name));
     };
     if catalog.object(id).is_some_and(|function| function.schema.starts_with(catalog::descriptor::TEMPORARY)) {
         return Err(SqlError::unsupported("an event trigger with a temporary function"));
     }
-    if analyzer_catalog::about(id, catalog)?.returns_event_trigger(id) { Ok(id) } else { Err(wrong_result(name)) }
+    if analyzer_catalog::about(id, catalog)?.returns_event_trigger(id) {
+        Ok(id)
+    } else {
+        Err(wrong_return_type_error(name))
+    }
 }
 
-fn wrong_result(function: &[String]) -> SqlError {
+fn wrong_return_type_error(function: &[String]) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("function {} must return type event_trigger", function.join(".")))
 }
 

@@ -40,7 +40,7 @@ pub async fn run(
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
-            let (object, _) = resolve(&pending.catalog, &name)?;
+            let (object, _) = find_installed(&pending.catalog, &name)?;
             let others = vec![text.unwrap_or_default()];
             pending.put_object(Arc::new(ObjectDescriptor { others, version: object.version + 1, ..(*object).clone() }));
             Ok(Vec::new())
@@ -53,7 +53,7 @@ fn notice(state: SqlState, message: String) -> SqlError {
 }
 
 /// Looks up an installed extension. Fails with 42704 if there is none of that name, and 42501 unless the user owns it.
-pub(crate) fn resolve(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
+pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<(Object, &'static Extension)> {
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
@@ -78,7 +78,7 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
 }
 
 /// Returns the schema for a new extension's members. Fails with 3F000 if there is none.
-fn schema_for(
+fn target_schema(
     catalog: &catalog::CatalogSnapshot,
     create: &CreateExtension,
     session_snapshot: &pg::SessionSnapshot,
@@ -110,7 +110,7 @@ async fn create(
             false => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message)),
         };
     }
-    let schema = schema_for(&pending.catalog, create, session_snapshot)?;
+    let schema = target_schema(&pending.catalog, create, session_snapshot)?;
     let Some(extension) = pg::extensions::named(name) else {
         let known_names: Vec<&str> = pg::extensions::ALL.iter().map(|extension| extension.name).collect();
         let message = format!("extension \"{name}\" is not available");
@@ -154,7 +154,7 @@ async fn update(
     version: Option<&str>,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let (object, extension) = resolve(&pending.catalog, name)?;
+    let (object, extension) = find_installed(&pending.catalog, name)?;
     check_version(extension, version)?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =

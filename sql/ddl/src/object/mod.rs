@@ -26,7 +26,7 @@ use crate::access::authorize;
 
 /// Returns the catalog in which the analyser resolves the names of a statement that creates or changes objects. It
 /// includes the temporary schemas.
-pub(crate) fn names_for(
+pub(crate) fn analyzer_catalog_for(
     parsed: &pg::ParsedStatement,
     session_snapshot: &pg::SessionSnapshot,
     catalog: &CatalogSnapshot,
@@ -35,10 +35,10 @@ pub(crate) fn names_for(
         true => analyzer_catalog::for_definition(parsed.text(), catalog)?,
         false => analyzer_catalog::for_change(parsed, catalog)?,
     };
-    with_temporary(names, session_snapshot)
+    with_temp_schema(names, session_snapshot)
 }
 
-fn with_temporary(
+fn with_temp_schema(
     names: Arc<pg::AnalyzerCatalog>,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<pg::AnalyzerCatalog> {
@@ -50,14 +50,14 @@ fn with_temporary(
 }
 
 /// Parses a text with one statement. Fails with 42601 for a syntax error.
-pub(crate) fn parsed(sql: &str) -> SqlResult<pg::ParsedStatement> {
+pub(crate) fn parse_statement(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
 /// Returns the object and the text of COMMENT ON LARGE OBJECT; `None` for any other statement.
 pub fn large_object_comment(sql: &str) -> Option<(pg::access::ObjectName, String)> {
-    parsed(sql).ok()?.large_object_comment()
+    parse_statement(sql).ok()?.large_object_comment()
 }
 
 /// Runs DDL for a view, type, function, trigger, schema or comment, adding its catalog changes to `pending`. Returns
@@ -72,7 +72,7 @@ pub async fn define(
         pending.catalog.has_schema(name) && !pending.catalog.has_relation(&session_snapshot.database, name)
     };
     let local = pg::qualifiers::without_database(sql, &session_snapshot.database, is_schema);
-    let parsed = parsed(local.as_deref().unwrap_or(sql))?;
+    let parsed = parse_statement(local.as_deref().unwrap_or(sql))?;
     if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
@@ -87,7 +87,7 @@ pub async fn define(
     {
         return comment::put(pending, id, found, text).map(|()| Vec::new());
     }
-    let mut names = names_for(&parsed, session_snapshot, &pending.catalog)?;
+    let mut names = analyzer_catalog_for(&parsed, session_snapshot, &pending.catalog)?;
     let before = names.clone();
     let defined = names.define(&parsed, id, session_snapshot).map_err(|error| SqlError::located(error, sql))?;
     if !defined.dropped.is_empty() {
@@ -99,7 +99,7 @@ pub async fn define(
         defined.made.iter().filter(|created| created.kind == ObjectKind::Type).flat_map(|created| &created.others)
     {
         let statement_text = format!("{} {}", parsed.text(), pg::quoted(other));
-        with_temporary(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
+        with_temp_schema(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
             .define(&parsed, id, session_snapshot)?;
     }
     let is_temporary = |id: &u32| pending.catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
@@ -118,7 +118,9 @@ pub async fn define(
         return schema::rename(pending, &schema, &name).map(|()| Vec::new());
     }
     match defined.made.clone() {
-        Some(created) if created.kind == ObjectKind::Schema && created.name == PUBLIC_SCHEMA => restore_public(pending),
+        Some(created) if created.kind == ObjectKind::Schema && created.name == PUBLIC_SCHEMA => {
+            restore_public_schema(pending)
+        }
         // The analyser's catalog always has the schema `public`.
         Some(created) if created.schema == PUBLIC_SCHEMA && !pending.catalog.has_schema(PUBLIC_SCHEMA) => {
             return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "schema \"public\" does not exist"));
@@ -127,15 +129,15 @@ pub async fn define(
         // its side effects on other objects, such as renaming an array type.
         Some(created) => {
             let empty = ObjectDescriptor::new(id, created, Vec::new(), session_snapshot.schemas.clone());
-            let (new, bound) = with_statement(empty, parsed.text(), session_snapshot, [&before, &names])?;
+            let (new, bound) = append_statement(empty, parsed.text(), session_snapshot, [&before, &names])?;
             pending.put_object(new);
             bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
         }
         None => change_objects(pending, &defined.changed, &parsed, session_snapshot, [&before, &names])?,
     }
-    check_remade(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
+    check_rebuildable(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
     let mut written = defined.changed.iter().filter(|_| parsed.replaces()).chain([&id]);
-    written.try_for_each(|id| trial::check(&pending.catalog, *id, &names, session_snapshot))?;
+    written.try_for_each(|id| trial::check_supported(&pending.catalog, *id, &names, session_snapshot))?;
     let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
         Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
         None => notice(message),
@@ -155,12 +157,12 @@ fn check_transition_table(catalog: &CatalogSnapshot, parsed: &pg::ParsedStatemen
 }
 
 /// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.
-fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
+fn check_rebuildable(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
     ids.filter_map(|id| catalog.object(id)).try_for_each(|object| analyzer_catalog::about(object.id, catalog).map(drop))
 }
 
 /// Recreates the built-in schema `public` by removing the marker that it was dropped.
-fn restore_public(pending: &mut PendingDdl) {
+fn restore_public_schema(pending: &mut PendingDdl) {
     let dropped_ids: Vec<u32> =
         pending.catalog.objects().filter(|object| object.is_gone()).map(|object| object.id).collect();
     dropped_ids.into_iter().for_each(|dropped_id| pending.drop_object(dropped_id));
@@ -168,7 +170,7 @@ fn restore_public(pending: &mut PendingDdl) {
 
 /// Appends a statement to the SQL statements that define an object. `names` are the analyser's catalogs before and
 /// after the statement.
-fn with_statement(
+fn append_statement(
     object: ObjectDescriptor,
     text: &str,
     session_snapshot: &pg::SessionSnapshot,
@@ -203,7 +205,7 @@ fn change_objects(
         if parsed.replaces() {
             (next.statements, next.path) = (Vec::new(), session_snapshot.schemas.clone());
         }
-        let (new, bound) = with_statement(next, parsed.text(), session_snapshot, names)?;
+        let (new, bound) = append_statement(next, parsed.text(), session_snapshot, names)?;
         objects.push(new);
         bindings.extend(bound.map(|bound| (old.id, bound)));
     }
@@ -341,7 +343,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
 pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
-    let altered = alteration(before, &now);
+    let altered = altered_names(before, &now);
     if (&now.schema, &now.name) == (&before.schema, &before.name)
         && columns(&now) == columns(before)
         && altered.constraints.is_empty()
@@ -363,7 +365,7 @@ pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
 }
 
 /// Compares two versions of a table. Returns the new names of the table, its columns and its key constraints.
-fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
+fn altered_names(before: &Table, now: &Table) -> pg::AlteredNames {
     let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
     let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
     let indexes = before
@@ -397,7 +399,7 @@ pub fn follow_dropped_columns(
         let mut is = pg::AnalyzerCatalog::clone(&was);
         for id in old.tables.iter().filter(|id| tables.contains(*id)) {
             if let Some((wide, narrow)) = before.by_id(*id).zip(now.by_id(*id)) {
-                is = is.altered(&alteration(wide, narrow))?;
+                is = is.altered(&altered_names(wide, narrow))?;
             }
         }
         let new = old.with_bound(&old.bind(None, [&*was, &is])?);

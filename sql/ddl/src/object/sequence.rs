@@ -34,7 +34,7 @@ pub async fn create(
     let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
     (sequence.schema, sequence.name) = (schema, name.name.clone());
     if let Some(Some(column)) = &statement.options.owner {
-        sequence.owner = Some(owner(&pending.catalog, column, &sequence.schema)?);
+        sequence.owner = Some(resolve_owned_by(&pending.catalog, column, &sequence.schema)?);
     }
     sequence.id = gateway.new_ids(1).await?;
     sequence.value_id = sequence.id;
@@ -52,7 +52,7 @@ pub fn described(
     let unlogged = options.unlogged;
     let (pg_type, restart) = (type_of(options, catalog)?.unwrap_or(pg_type), options.restart.flatten());
     let increment = options.increment.unwrap_or(1);
-    let (low, high) = limits(pg_type);
+    let (low, high) = type_bounds(pg_type);
     let (min, max) = if increment < 0 { (low, -1) } else { (1, high) };
     let min = options.min.flatten().unwrap_or(min);
     let max = options.max.flatten().unwrap_or(max);
@@ -65,7 +65,7 @@ pub fn described(
         cycle: options.cycle.unwrap_or(false),
     };
     let first = restart.unwrap_or(options.start);
-    check(options, first, pg_type)?;
+    check_options(options, first, pg_type)?;
     Ok(SequenceDescriptor {
         id: 0,
         value_id: 0,
@@ -81,7 +81,7 @@ pub fn described(
     })
 }
 
-fn invalid(message: String) -> SqlError {
+fn invalid_option_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -89,11 +89,11 @@ fn type_of(options: &SequenceOptions, catalog: &CatalogSnapshot) -> SqlResult<Op
     match options.type_name.as_ref().map(|name| type_name::resolve(name, catalog)).transpose()? {
         None => Ok(None),
         Some(column_type) if column_type.pg_type.is_integer() => Ok(Some(column_type.pg_type)),
-        Some(_) => Err(invalid("sequence type must be smallint, integer, or bigint".into())),
+        Some(_) => Err(invalid_option_error("sequence type must be smallint, integer, or bigint".into())),
     }
 }
 
-fn limits(pg_type: PgType) -> (i64, i64) {
+fn type_bounds(pg_type: PgType) -> (i64, i64) {
     match pg_type {
         PgType::Int2 => (i16::MIN.into(), i16::MAX.into()),
         PgType::Int4 => (i32::MIN.into(), i32::MAX.into()),
@@ -102,37 +102,45 @@ fn limits(pg_type: PgType) -> (i64, i64) {
 }
 
 /// Fails with 22023 for inconsistent options. `last` is the sequence's current or restart value.
-fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
+fn check_options(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
     let Options { start, increment, min, max, cache, .. } = options;
     if increment == 0 {
-        return Err(invalid("INCREMENT must not be zero".into()));
+        return Err(invalid_option_error("INCREMENT must not be zero".into()));
     }
-    let (low, high) = limits(pg_type);
+    let (low, high) = type_bounds(pg_type);
     for (name, value) in [("MAXVALUE", max), ("MINVALUE", min)] {
         if !(low..=high).contains(&value) {
             let type_name = pg_type.sql_name();
-            return Err(invalid(format!("{name} ({value}) is out of range for sequence data type {type_name}")));
+            return Err(invalid_option_error(format!(
+                "{name} ({value}) is out of range for sequence data type {type_name}"
+            )));
         }
     }
     if min >= max {
-        return Err(invalid(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
+        return Err(invalid_option_error(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
     }
     for (name, value) in [("START", start), ("RESTART", last)] {
         if value < min {
-            return Err(invalid(format!("{name} value ({value}) cannot be less than MINVALUE ({min})")));
+            return Err(invalid_option_error(format!("{name} value ({value}) cannot be less than MINVALUE ({min})")));
         }
         if value > max {
-            return Err(invalid(format!("{name} value ({value}) cannot be greater than MAXVALUE ({max})")));
+            return Err(invalid_option_error(format!(
+                "{name} value ({value}) cannot be greater than MAXVALUE ({max})"
+            )));
         }
     }
     if cache < 1 {
-        return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
+        return Err(invalid_option_error(format!("CACHE ({cache}) must be greater than zero")));
     }
     Ok(())
 }
 
 /// Resolves the column of an OWNED BY clause. Fails with 55000 unless its table is in the sequence's schema.
-fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), schema: &str) -> SqlResult<Owner> {
+fn resolve_owned_by(
+    catalog: &CatalogSnapshot,
+    (table, column): &(RelationName, String),
+    schema: &str,
+) -> SqlResult<Owner> {
     let table = catalog.relation(table)?;
     let at = table.position(column).filter(|at| !table.columns[*at].hidden);
     let at = at.ok_or_else(|| {
@@ -171,23 +179,24 @@ pub async fn set_options(
     old: &Sequence,
     options: &SequenceOptions,
 ) -> SqlResult<()> {
-    let mut new = altered(old, options, &pending.catalog)?;
+    let mut new = apply_alter_options(old, options, &pending.catalog)?;
     if let Some(column) = &options.owner {
         if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table))
-            && is_of_identity(&pending.catalog, old)
+            && is_identity_sequence(&pending.catalog, old)
         {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot change ownership of identity sequence")
                 .with_detail(format!("Sequence \"{}\" is linked to table \"{}\".", old.name, table.name)));
         }
-        new.owner = column.as_ref().map(|column| owner(&pending.catalog, column, &old.schema)).transpose()?;
+        new.owner =
+            column.as_ref().map(|column| resolve_owned_by(&pending.catalog, column, &old.schema)).transpose()?;
     }
     let value = store::withdraw_tickets(gateway.client(), old).await?;
     match options.restart {
         Some(to) => restart(gateway, &mut new, to).await?,
-        None => check(new.options, value.last, new.pg_type)?,
+        None => check_options(new.options, value.last, new.pg_type)?,
     }
-    check(new.options, new.first, new.pg_type)?;
-    put(pending, old, new)
+    check_options(new.options, new.first, new.pg_type)?;
+    store_descriptor(pending, old, new)
 }
 
 /// Runs ALTER SEQUENCE … RENAME TO. Fails with 42P07 if the new name is taken.
@@ -195,12 +204,16 @@ pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult
     if pending.catalog.has_relation(&old.schema, name) {
         return Err(store::duplicate_relation(name));
     }
-    put(pending, old, SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() })
+    store_descriptor(
+        pending,
+        old,
+        SequenceDescriptor { name: name.to_owned(), version: old.version + 1, ..(**old).clone() },
+    )
 }
 
 /// Sets [`SequenceDescriptor::unlogged`].
 pub fn set_unlogged(pending: &mut PendingDdl, old: &Sequence, unlogged: Option<bool>) -> SqlResult<()> {
-    put(pending, old, SequenceDescriptor { unlogged, version: old.version + 1, ..(**old).clone() })
+    store_descriptor(pending, old, SequenceDescriptor { unlogged, version: old.version + 1, ..(**old).clone() })
 }
 
 /// Makes the sequences that a table owns logged or unlogged as the table is.
@@ -225,18 +238,18 @@ pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlRes
     if schema != old.schema && pending.catalog.has_relation(&schema, &old.name) {
         return Err(store::duplicate_relation(&old.name));
     }
-    put(pending, old, SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() })
+    store_descriptor(pending, old, SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() })
 }
 
 /// Sets a sequence's new descriptor. After a rename or move, rewrites the definitions that refer to it.
-pub(crate) fn put(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
+pub(crate) fn store_descriptor(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
     let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
     pending.put_sequence(old, Arc::new(new));
     if is_moved { crate::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
 }
 
 /// Returns the sequence with the options of ALTER SEQUENCE applied. Omitted options keep their values.
-fn altered(
+fn apply_alter_options(
     old: &SequenceDescriptor,
     bound: &SequenceOptions,
     catalog: &CatalogSnapshot,
@@ -246,7 +259,7 @@ fn altered(
     new.pg_type = type_of(bound, catalog)?.unwrap_or(old.pg_type);
     let options = &mut new.options;
     options.increment = bound.increment.unwrap_or(options.increment);
-    let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
+    let ((old_low, old_high), (low, high)) = (type_bounds(old.pg_type), type_bounds(new.pg_type));
     // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
     let follows = new.pg_type != old.pg_type;
@@ -284,7 +297,7 @@ pub async fn restart_owned(gateway: &Gateway, pending: &mut PendingDdl, table: u
     Ok(())
 }
 
-fn is_of_identity(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> bool {
+fn is_identity_sequence(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor) -> bool {
     let mut columns =
         sequence.owner.and_then(|owner| catalog.by_id(owner.table)).into_iter().flat_map(|table| &table.columns);
     columns.any(|column| column.identity.is_some() && column.sequence == Some(sequence.id))
@@ -325,7 +338,7 @@ mod tests {
             assert_eq!((error.sqlstate, &*error.message), (SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let big = make("create sequence s").unwrap();
-        let small = altered(&big, &options("alter sequence s as integer"), &catalog).unwrap();
+        let small = apply_alter_options(&big, &options("alter sequence s as integer"), &catalog).unwrap();
         assert_eq!((small.options.min, small.options.max), (1, i32::MAX.into()));
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     PendingDdl,
     constraint::foreign_key,
     partition::DdlScope,
-    table::rewrite::{Rewrite, Source, missing_value, rewrite},
+    table::rewrite::{Rewrite, Source, convert_missing_value, rewrite},
 };
 
 /// An ALTER TYPE statement that changes the stored form of the type's values.
@@ -30,7 +30,7 @@ use crate::{
 pub struct AlterStoredType {
     type_name: String,
     /// The old and the new label of RENAME VALUE.
-    label: Option<[String; 2]>,
+    renamed_label: Option<[String; 2]>,
     /// Whether each subcommand has CASCADE, which extends it to the typed tables.
     cascade: bool,
 }
@@ -48,11 +48,11 @@ impl AlterStoredType {
     pub fn of(sql: &str) -> Option<Self> {
         let parsed = pg::parse(sql).ok()?.pop()?;
         let (type_name, label) = parsed.altered_type()?;
-        Some(AlterStoredType { type_name, label, cascade: parsed.alters_typed_tables() })
+        Some(AlterStoredType { type_name, renamed_label: label, cascade: parsed.alters_typed_tables() })
     }
 
     /// Returns the types that the statement may refer to: those of that name, in any schema, that the user owns.
-    fn types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
+    fn candidate_types<'a>(&'a self, catalog: &'a CatalogSnapshot) -> impl Iterator<Item = &'a Object> {
         let is_own = |object: &&Object| {
             Securable::object(object).is_some_and(|securable| catalog.check_owner(&securable).is_ok())
         };
@@ -61,18 +61,20 @@ impl AlterStoredType {
 
     /// Returns an ACCESS EXCLUSIVE lock for each table that the statement may rewrite.
     pub fn locks(&self, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-        let columns = self.types(catalog).flat_map(|entry| domain::columns(catalog, entry.id));
+        let columns = self.candidate_types(catalog).flat_map(|entry| domain::columns(catalog, entry.id));
         let typed = self
-            .types(catalog)
+            .candidate_types(catalog)
             .filter(|_| self.cascade)
-            .flat_map(|entry| crate::table::typed_table::locks(catalog, entry.id));
+            .flat_map(|entry| crate::table::typed_table::locks_for_type_change(catalog, entry.id));
         columns.map(|(table, _)| (table.id, Mode::AccessExclusive)).chain(typed).collect()
     }
 
     /// Returns true if the statement may change the columns of typed tables.
     pub fn alters_typed_tables(&self, catalog: &CatalogSnapshot) -> bool {
         self.cascade
-            && self.types(catalog).any(|entry| !crate::table::typed_table::tables_of(catalog, entry.id).is_empty())
+            && self
+                .candidate_types(catalog)
+                .any(|entry| !crate::table::typed_table::tables_of(catalog, entry.id).is_empty())
     }
 
     /// Returns the typed tables that follow the statement, and the subcommands of ALTER TABLE by which they do.
@@ -81,10 +83,10 @@ impl AlterStoredType {
         &self,
         [before, after]: [&CatalogSnapshot; 2],
     ) -> SqlResult<(Vec<Table>, Vec<AlterAction>)> {
-        let Some(changed) = self.types(before).find(|old| after.object(old.id) != Some(old)) else {
+        let Some(changed) = self.candidate_types(before).find(|old| after.object(old.id) != Some(old)) else {
             return Ok((Vec::new(), Vec::new()));
         };
-        let actions = crate::table::typed_table::changes([before, after], changed.id)?;
+        let actions = crate::table::typed_table::alter_actions_for_diff([before, after], changed.id)?;
         Ok((crate::table::typed_table::tables_of(before, changed.id), actions))
     }
 
@@ -96,14 +98,14 @@ impl AlterStoredType {
         pending: &mut PendingDdl,
         before: &CatalogSnapshot,
     ) -> SqlResult<()> {
-        let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
+        let Some(changed) = self.candidate_types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
             return Ok(());
         };
-        if self.label.is_none() {
+        if self.renamed_label.is_none() {
             catalog::user_types::learn(&pending.catalog);
             crate::table::typed_table::propagate_type_change(place, pending, before, changed, self.cascade).await?;
         }
-        let change = match &self.label {
+        let change = match &self.renamed_label {
             Some(label) => ValueChange::Label(label.clone()),
             None => {
                 let [old, new] = [before, &pending.catalog].map(|catalog| analyzer_catalog::about(changed.id, catalog));
@@ -118,13 +120,15 @@ impl AlterStoredType {
                 )
             }
         };
-        ValueConverter { type_id: changed.id, change, catalog: Arc::new(before.clone()) }.convert(place, pending).await
+        ValueConverter { type_id: changed.id, change, catalog: Arc::new(before.clone()) }
+            .rewrite_tables(place, pending)
+            .await
     }
 }
 
 /// Rewrites the tables that store values of the row type of table `id`, which has gained or lost columns since
 /// `before`. Fails as [`AlterStoredType::follow`] does.
-pub(crate) async fn follow_table(
+pub(crate) async fn rewrite_row_type_users(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &Arc<CatalogSnapshot>,
@@ -143,7 +147,7 @@ pub(crate) async fn follow_table(
         catalog: Arc::clone(before),
     };
     catalog::user_types::learn(&pending.catalog);
-    values.convert(place, pending).await
+    values.rewrite_tables(place, pending).await
 }
 
 /// Converts stored values of the altered type, also where they are nested in arrays or composites.
@@ -156,7 +160,7 @@ struct ValueConverter {
 
 impl ValueConverter {
     /// Rewrites each table that has values of the altered type.
-    async fn convert(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
+    async fn rewrite_tables(&self, place: DdlScope<'_>, pending: &mut PendingDdl) -> SqlResult<()> {
         // Bind the tables' expressions again, because a constant of the type may have become invalid.
         for table in catalog::dependency::tables_using(&pending.catalog, self.type_id) {
             for (kind, text) in foreign_key::next(table).texts_mut() {
@@ -179,12 +183,12 @@ impl ValueConverter {
             return Err(SqlError::unsupported(description).with_hint("Drop the index, and create it again afterwards."));
         }
         for (table, columns) in tables.into_values() {
-            rewrite(place.gateway, pending, table, self.rewritten(table, &columns)?, place.transaction).await?;
+            rewrite(place.gateway, pending, table, self.plan_rewrite(table, &columns)?, place.transaction).await?;
         }
         Ok(())
     }
 
-    fn rewritten(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
+    fn plan_rewrite(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
         let (mut new, mut sources) =
             (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
         let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
@@ -198,17 +202,17 @@ impl ValueConverter {
                 )));
             }
             let mapped = move |value: &Datum| match value {
-                Datum::Other(bytes) => Ok(Datum::Other(this.value(oid, bytes)?.into())),
+                Datum::Other(bytes) => Ok(Datum::Other(this.convert_value(oid, bytes)?.into())),
                 other => Ok(other.clone()),
             };
             sources[*at] = Source::Mapped(*at, Arc::new(mapped));
-            new.columns[*at].missing = missing_value(column, column, &sources[*at])?;
+            new.columns[*at].missing = convert_missing_value(column, column, &sources[*at])?;
         }
         Ok(Rewrite { new, sources, checks: Vec::new() })
     }
 
     /// Returns the binary value `bytes` of type `oid`, with all values of the altered type in it converted.
-    fn value(&self, oid: u32, bytes: &[u8]) -> SqlResult<Vec<u8>> {
+    fn convert_value(&self, oid: u32, bytes: &[u8]) -> SqlResult<Vec<u8>> {
         if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
             return Ok(bytes.to_vec());
         }
@@ -217,17 +221,17 @@ impl ValueConverter {
         match (pg::types::row(oid).map(|row| row.kind), &self.change) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
             _ if pg::types::is_array(oid) => {
-                let (dimensions, _, element) = (number(&mut rest)?, number(&mut rest)?, number(&mut rest)?);
-                (0..2 * dimensions).try_for_each(|_| number(&mut rest).map(drop))?;
+                let (dimensions, _, element) = (read_u32(&mut rest)?, read_u32(&mut rest)?, read_u32(&mut rest)?);
+                (0..2 * dimensions).try_for_each(|_| read_u32(&mut rest).map(drop))?;
                 out.extend(&bytes[..bytes.len() - rest.len()]);
                 while !rest.is_empty() {
-                    out.extend(self.field(element, &mut rest)?);
+                    out.extend(self.convert_field(element, &mut rest)?);
                 }
             }
             // A composite: the field count, then each field preceded by its type oid.
             (Some(b'c'), change) => {
-                let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
-                let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
+                let field = |rest: &mut &[u8]| read_u32(rest).and_then(|oid| Ok((oid, self.convert_field(oid, rest)?)));
+                let mut fields = (0..read_u32(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
                 if let (ValueChange::Attributes(attributes), true) = (change, is_changed) {
                     let field_at = |at: &Option<usize>| at.and_then(|at| fields.get(at)).cloned();
                     fields = attributes
@@ -247,11 +251,12 @@ impl ValueConverter {
     }
 
     /// Reads a length-prefixed value from `rest`, and returns the converted value with its length prefix.
-    fn field(&self, oid: u32, rest: &mut &[u8]) -> SqlResult<Vec<u8>> {
-        Ok(match number(rest)? {
+    fn convert_field(&self, oid: u32, rest: &mut &[u8]) -> SqlResult<Vec<u8>> {
+        Ok(match read_u32(rest)? {
             NULL => NULL.to_be_bytes().into(),
             length => {
-                let value = self.value(oid, rest.split_off(..length as usize).ok_or_else(cut_short)?)?;
+                let value =
+                    self.convert_value(oid, rest.split_off(..length as usize).ok_or_else(truncated_value_error)?)?;
                 [&(value.len() as u32).to_be_bytes()[..], &value].concat()
             }
         })
@@ -261,10 +266,13 @@ impl ValueConverter {
 /// The length prefix that denotes NULL.
 const NULL: u32 = u32::MAX;
 
-fn number(rest: &mut &[u8]) -> SqlResult<u32> {
-    rest.split_off(..4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes).ok_or_else(cut_short)
+fn read_u32(rest: &mut &[u8]) -> SqlResult<u32> {
+    rest.split_off(..4)
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(u32::from_be_bytes)
+        .ok_or_else(truncated_value_error)
 }
 
-fn cut_short() -> SqlError {
+fn truncated_value_error() -> SqlError {
     SqlError::internal("a stored value is cut short")
 }

@@ -14,7 +14,7 @@ use planner::PlanRequest;
 
 /// Fails with the 0A000 that a use of the object `id` would give. `names` is an analyser catalog that has the object.
 /// Other errors are left to the use, as in PostgreSQL: a privilege or an index may come later.
-pub(crate) fn check(
+pub(crate) fn check_supported(
     catalog: &Arc<CatalogSnapshot>,
     id: u32,
     names: &AnalyzerCatalog,

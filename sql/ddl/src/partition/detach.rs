@@ -26,7 +26,7 @@ const FINALIZE_HINT: &str =
     "Use ALTER TABLE ... DETACH PARTITION ... FINALIZE to complete the pending detach operation.";
 
 /// Returns error 55000 (`object_not_in_prerequisite_state`).
-fn wrong_state(message: String) -> SqlError {
+fn wrong_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
@@ -43,10 +43,10 @@ pub async fn run(
     match mode {
         DetachMode::Immediate => partition::leave(pending, partition.id, Some(table.id))?,
         DetachMode::Concurrently => {
-            partition::change_family(pending, table.id, |family| family.detach_pending = Some(partition.id))
+            partition::update_relationships(pending, table.id, |family| family.detach_pending = Some(partition.id))
         }
         DetachMode::Finalize => {
-            keep_bound(place, pending, partition).await?;
+            add_bound_as_check(place, pending, partition).await?;
             return partition::leave(pending, partition.id, Some(table.id));
         }
     }
@@ -59,11 +59,11 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
         table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| partition::is_default(child));
     Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
         (DetachMode::Concurrently, _) if has_default => {
-            wrong_state("cannot detach partitions concurrently when a default partition exists".to_owned())
+            wrong_state_error("cannot detach partitions concurrently when a default partition exists".to_owned())
         }
         (DetachMode::Concurrently, Some(other)) => {
             let (other, schema, table) = (&other.name, &table.schema, &table.name);
-            wrong_state(format!(
+            wrong_state_error(format!(
                 "partition \"{other}\" already pending detach in partitioned table \"{schema}.{table}\""
             ))
             .with_hint(FINALIZE_HINT)
@@ -72,11 +72,11 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
             let message = format!("relation \"{name}\" is not a partition of relation \"{}\"", table.name);
             SqlError::new(SqlState::UNDEFINED_TABLE, message)
         }
-        (DetachMode::Immediate, _) if is_pending => wrong_state(format!("cannot detach partition \"{name}\""))
+        (DetachMode::Immediate, _) if is_pending => wrong_state_error(format!("cannot detach partition \"{name}\""))
             .with_detail("The partition is being detached concurrently or has an unfinished detach.")
             .with_hint(FINALIZE_HINT),
         (DetachMode::Finalize, _) if !is_pending => {
-            wrong_state(format!("cannot complete detaching partition \"{name}\""))
+            wrong_state_error(format!("cannot complete detaching partition \"{name}\""))
                 .with_detail("There's no pending concurrent detach.")
         }
         _ => return Ok(()),
@@ -95,7 +95,7 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
         | Detach { mode: DetachMode::Finalize, .. } => Ok(()),
         _ if catalog.is_detach_pending(table.id) => {
             let message = format!("cannot alter partition \"{}\" with an incomplete detach", table.name);
-            Err(wrong_state(message).with_hint(FINALIZE_HINT))
+            Err(wrong_state_error(message).with_hint(FINALIZE_HINT))
         }
         _ => Ok(()),
     }
@@ -103,7 +103,7 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
 
 /// Adds a detached partition's former bound as a CHECK constraint to it and its subpartitions. Does nothing if an equal
 /// CHECK exists, or for a hash bound, whose expression refers to the parent.
-async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
+async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };
     let names = catalog::analyzer_catalog::of_table(partition, &catalog)?;
@@ -115,7 +115,7 @@ async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &T
         return Ok(());
     }
     let members = catalog.descendants(partition.id);
-    let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::names_of(member)));
+    let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::constraint_names(member)));
     let first_id = place.gateway.new_ids(members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {

@@ -10,7 +10,7 @@ use pg::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 
 use crate::{PendingDdl, constraint::foreign_key, table::definition};
 
-fn refused(message: String) -> SqlError {
+fn invalid_definition_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
 }
 
@@ -24,8 +24,8 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
     };
     let key = Vec::from_iter(table.partition_columns().iter().filter_map(|name| table.position(name)));
     let column = |verb: &str, name: &str| match table.position(name) {
-        _ if inherited(name) => Err(refused(format!("cannot {verb} inherited column \"{name}\""))),
-        Some(at) if verb != "rename" && key.contains(&at) => Err(refused(format!(
+        _ if inherited(name) => Err(invalid_definition_error(format!("cannot {verb} inherited column \"{name}\""))),
+        Some(at) if verb != "rename" && key.contains(&at) => Err(invalid_definition_error(format!(
             "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
             table.name
         ))),
@@ -40,17 +40,19 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
             Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot add column to a partition"))
         }
         AlterAction::RenameConstraint { old, .. } if is_inherited(old) => {
-            Err(refused(format!("cannot rename inherited constraint \"{old}\"")))
+            Err(invalid_definition_error(format!("cannot rename inherited constraint \"{old}\"")))
         }
         AlterAction::DropColumn { name, .. } => column("drop", name),
         AlterAction::RenameColumn { old, .. } => column("rename", old),
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => column("alter", name),
         AlterAction::AlterColumn(name, ColumnAction::DropNotNull) if not_null(name) => {
-            Err(refused(format!("column \"{name}\" is marked NOT NULL in parent table")))
+            Err(invalid_definition_error(format!("column \"{name}\" is marked NOT NULL in parent table")))
         }
         AlterAction::DropConstraint { name, .. } if is_inherited(name) || is_attached_key(catalog, table, name) => {
             let table = &table.name;
-            Err(refused(format!("cannot drop inherited constraint \"{name}\" of relation \"{table}\"")))
+            Err(invalid_definition_error(format!(
+                "cannot drop inherited constraint \"{name}\" of relation \"{table}\""
+            )))
         }
         _ => Ok(()),
     }
@@ -72,16 +74,16 @@ pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation:
         AlterAction::DropConstraint { name, .. } => table.checks.iter().any(|check| check.name == *name),
         other => matches!(other, AlterAction::AlterColumn(_, ColumnAction::DropNotNull)),
     };
-    Err(refused(match operation {
+    Err(invalid_definition_error(match operation {
         _ if table.family.children.is_empty() => return Ok(()),
         _ if is_partitioned && removes_constraint => {
             let message = "cannot remove constraint from only the partitioned table when partitions exist";
-            return without_only(refused(message.to_owned()));
+            return without_only(invalid_definition_error(message.to_owned()));
         }
-        _ if is_partitioned && let Some((partition, column)) = nullable_below(catalog, table, operation) => {
+        _ if is_partitioned && let Some((partition, column)) = nullable_in_partition(catalog, table, operation) => {
             let detail = format!("Column \"{column}\" of relation \"{partition}\" is not already NOT NULL.");
             return without_only(
-                refused("constraint must be added to child tables too".to_owned()).with_detail(detail),
+                invalid_definition_error("constraint must be added to child tables too".to_owned()).with_detail(detail),
             );
         }
         AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
@@ -107,14 +109,14 @@ pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation:
         }
         AlterAction::DropColumn { .. } if is_partitioned => {
             let message = "cannot drop column from only the partitioned table when partitions exist";
-            return without_only(refused(message.to_owned()));
+            return without_only(invalid_definition_error(message.to_owned()));
         }
         _ => return Ok(()),
     }))
 }
 
 /// If the subcommand makes a column NOT NULL that is nullable in a partition, returns the names of both.
-fn nullable_below(
+fn nullable_in_partition(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     operation: &AlterAction,
@@ -144,7 +146,7 @@ pub fn check_descendants(catalog: &CatalogSnapshot, table: &TableDescriptor, ope
         let unrelated = heir.family.parents.iter().filter(|id| all.iter().all(|member| member.id != **id));
         let is_shared = unrelated.filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some());
         let relation = &heir.name;
-        return Err(refused(match verb {
+        return Err(invalid_definition_error(match verb {
             "rename" if is_shared => format!("cannot rename inherited column \"{name}\""),
             "alter" if is_shared => format!("cannot alter inherited column \"{name}\" of relation \"{relation}\""),
             "alter" | "drop" if heir.partition_columns().iter().any(|key| key == name) => format!(
@@ -190,13 +192,15 @@ pub fn followed(
         AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), before, now, heir)
             .map(|constraint| AddConstraint { constraint, not_valid: *not_valid }),
         DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, name) => None,
-        DropConstraint { name, cascade, .. } => {
-            own_name(before, name, heir).map(|name| DropConstraint { name, if_exists: true, cascade: *cascade })
-        }
+        DropConstraint { name, cascade, .. } => child_constraint_name(before, name, heir).map(|name| DropConstraint {
+            name,
+            if_exists: true,
+            cascade: *cascade,
+        }),
         RenameConstraint { old, .. } if before.checks.iter().any(|check| check.name == *old && !check.no_inherit) => {
             Some(operation.clone())
         }
-        ValidateConstraint(name) => own_name(before, name, heir).map(ValidateConstraint),
+        ValidateConstraint(name) => child_constraint_name(before, name, heir).map(ValidateConstraint),
         _ => None,
     })
 }
@@ -233,7 +237,7 @@ fn inherited_constraint(
 }
 
 /// Returns the name of the child table's copy of the parent's constraint `name`.
-fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
+fn child_constraint_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
     if parent.checks.iter().any(|check| check.name == name && !check.no_inherit) {
         return Some(name.to_owned());
     }
@@ -264,7 +268,9 @@ fn inherited_column(
         };
     }
     if new.identity.is_some() {
-        return Err(refused("cannot recursively add identity column to table that has child tables".to_owned()));
+        return Err(invalid_definition_error(
+            "cannot recursively add identity column to table that has child tables".to_owned(),
+        ));
     }
     definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
 }
@@ -388,7 +394,10 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
 /// Fails with 42P16 for a NO INHERIT check of a partitioned table.
 pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
     match table.checks.iter().any(|check| check.no_inherit) {
-        true => Err(refused(format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name))),
+        true => Err(invalid_definition_error(format!(
+            "cannot add NO INHERIT constraint to partitioned table \"{}\"",
+            table.name
+        ))),
         false => Ok(()),
     }
 }

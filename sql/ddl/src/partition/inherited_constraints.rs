@@ -61,7 +61,7 @@ pub fn check_added(
             continue;
         };
         if differ(catalog, (child, &child_check.expr), (parent, &inherited.expr))? {
-            return Err(duplicate(child, &child_check.name));
+            return Err(duplicate_constraint_error(child, &child_check.name));
         }
         check_attributes(child_check, inherited, &format!("relation \"{}\"", child.name))?;
     }
@@ -84,7 +84,7 @@ pub fn check_declared(
             };
             let bound_expr = pending.bind(table, TextKind::Expression, expr)?;
             if differ(&pending.catalog, (table, &bound_expr), (parent, &inherited.expr))? {
-                return Err(duplicate(table, name));
+                return Err(duplicate_constraint_error(table, name));
             }
             if *no_inherit {
                 let message =
@@ -124,7 +124,7 @@ pub fn check_between_parents(
             let name = &column.name;
             let Some(earlier_column) = earlier.position(name).map(|at| &earlier.columns[at]) else { continue };
             let is_overridden = columns.iter().any(|candidate| candidate.name == *name && candidate.value.is_some());
-            if !is_overridden && values_conflict(catalog, earlier, earlier_column, later, column)? {
+            if !is_overridden && defaults_conflict(catalog, earlier, earlier_column, later, column)? {
                 let conflict = |description: &str| {
                     SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {description}"))
                 };
@@ -141,7 +141,7 @@ pub fn check_between_parents(
 }
 
 /// Returns whether both columns have a default or a generation expression, and these differ.
-fn values_conflict(
+fn defaults_conflict(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     column: &ColumnDescriptor,
@@ -174,7 +174,7 @@ pub fn differ(
     Ok(one.1 != other.1 && deparse(one)? != deparse(other)?)
 }
 
-fn duplicate(table: &TableDescriptor, name: &str) -> SqlError {
+fn duplicate_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
     let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
     SqlError::new(SqlState::DUPLICATE_OBJECT, message)
 }

@@ -50,7 +50,7 @@ fn notice(message: String) -> SqlError {
 }
 
 /// Returns error 42P17: `description` is not partitioned.
-fn not_partitioned(description: String) -> SqlError {
+fn not_partitioned_error(description: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{description} is not partitioned"))
 }
 
@@ -64,14 +64,14 @@ pub async fn create(
     if create.partition_key.is_some() && create.bound.is_none() && !create.parents.is_empty() {
         return Err(SqlError::new(SqlState("42P17"), "cannot create partitioned table as inheritance child"));
     }
-    let create = &*crate::table::typed_table::with_columns(create, &pending.catalog)?;
+    let create = &*crate::table::typed_table::with_type_columns(create, &pending.catalog)?;
     let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
     let name = RelationName::qualified(&schema, &create.name.name);
     let parents =
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
     create_table::check_width(create)?;
-    let (all, of_checks) = with_inherited(&pending.catalog, create, &name, &parents, merges)?;
+    let (all, of_checks) = merge_inherited(&pending.catalog, create, &name, &parents, merges)?;
     let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
     if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
         merges.clear();
@@ -81,24 +81,24 @@ pub async fn create(
     let unknown = || SqlError::internal(format!("table {name} was not made"));
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
     if let Some(by) = &create.partition_key {
-        table = partitioned(pending, &table, by)?;
+        table = set_partition_key(pending, &table, by)?;
     }
     if !parents.is_empty() {
         inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
         merges.extend(of_checks);
         if create.bound.is_none() {
             let columns = Vec::from_iter(create.columns.iter().map(|column| column.name.clone()));
-            let checks = Vec::from_iter(create.constraints.iter().filter_map(check_name).cloned());
+            let checks = Vec::from_iter(create.constraints.iter().filter_map(check_constraint_name).cloned());
             table = inheritance::keep_local(pending, &table, &columns, &checks);
         }
-        Box::pin(enter(place, pending, &table, true, &parents, create.bound.as_deref())).await?;
+        Box::pin(attach_to_parents(place, pending, &table, true, &parents, create.bound.as_deref())).await?;
     }
     let declared = (table.id, &whole.constraints[..]);
     Box::pin(crate::constraint::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
     let notices = Box::pin(create_indexes(place, pending, &all.indexes)).await?;
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
         let occasion = partition_index::IndexCloneReason::NewPartition;
-        Box::pin(partition_index::inherit(place, pending, table.id, parent.id, occasion)).await?;
+        Box::pin(partition_index::inherit_indexes(place, pending, table.id, parent.id, occasion)).await?;
     }
     Ok(notices)
 }
@@ -123,10 +123,12 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
         match create.bound.is_some() {
-            true if !is_partitioned => return Err(not_partitioned(format!("\"{name}\""))),
-            false if is_partitioned => return wrong_kind(format!("cannot inherit from partitioned table \"{name}\"")),
+            true if !is_partitioned => return Err(not_partitioned_error(format!("\"{name}\""))),
+            false if is_partitioned => {
+                return wrong_kind_error(format!("cannot inherit from partitioned table \"{name}\""));
+            }
             false if parent.family.partition.is_some() => {
-                return wrong_kind(format!("cannot inherit from partition \"{name}\""));
+                return wrong_kind_error(format!("cannot inherit from partition \"{name}\""));
             }
             _ => {}
         }
@@ -136,7 +138,7 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
 
 /// Returns the columns, constraints and indexes of a new table, merged with those that it inherits from its parents.
 /// Adds a notice for each merged column to `notices`, and also returns those for the merged checks.
-fn with_inherited(
+fn merge_inherited(
     catalog: &Arc<CatalogSnapshot>,
     create: &CreateTable,
     new: &RelationName,
@@ -155,7 +157,7 @@ fn with_inherited(
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
         inherited
             .constraints
-            .retain(|new| !all.constraints.iter().any(|candidate| same_constraint(candidate, new)) && !stays(new));
+            .retain(|new| !all.constraints.iter().any(|candidate| is_same_constraint(candidate, new)) && !stays(new));
         all.constraints.extend(inherited.constraints);
         all.indexes.extend(inherited.indexes);
         if is_partition {
@@ -180,10 +182,10 @@ fn with_inherited(
         }));
         merge_column(catalog, &mut all.columns, column, "column")?;
     }
-    let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_name).cloned());
+    let inherited = Vec::from_iter(all.constraints.iter().filter_map(check_constraint_name).cloned());
     let mut of_checks = Vec::new();
     for constraint in &create.constraints {
-        match check_name(constraint).filter(|name| inherited.contains(name)) {
+        match check_constraint_name(constraint).filter(|name| inherited.contains(name)) {
             Some(name) => of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
             None => all.constraints.push(constraint.clone()),
         }
@@ -191,14 +193,14 @@ fn with_inherited(
     Ok((all, of_checks))
 }
 
-fn same_constraint(one: &Constraint, other: &Constraint) -> bool {
+fn is_same_constraint(one: &Constraint, other: &Constraint) -> bool {
     match (one, other) {
         (Constraint::Check(a), Constraint::Check(b)) => a.name == b.name,
         _ => one == other,
     }
 }
 
-fn check_name(constraint: &Constraint) -> Option<&String> {
+fn check_constraint_name(constraint: &Constraint) -> Option<&String> {
     if let Constraint::Check(check) = constraint { check.name.as_ref() } else { None }
 }
 
@@ -288,13 +290,13 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
 }
 
 /// Makes a new table partitioned by the key `by`. Fails with 42P16 or similar for an invalid key.
-fn partitioned(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<Table> {
+fn set_partition_key(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<Table> {
     inheritance::check_all_inherited(table)?;
     let mut new = foreign_key::next(table);
     let key = pending.bind(table, pg::binding::TextKind::PartitionKey, by)?;
     new.family.partitioned_by = Some(key.clone());
-    new.family.partitioned_by = Some(checked_key(pending, &new).map_err(|error| {
-        match error.sqlstate == SqlState::UNDEFINED_OBJECT && has_own_row(&pending.catalog, table, &key) {
+    new.family.partitioned_by = Some(validate_partition_key(pending, &new).map_err(|error| {
+        match error.sqlstate == SqlState::UNDEFINED_OBJECT && key_uses_own_row_type(&pending.catalog, table, &key) {
             true => SqlError::unsupported("a partition key with the row type of its own table"),
             false => error,
         }
@@ -305,7 +307,7 @@ fn partitioned(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<T
 }
 
 /// Returns whether a partition key reads the whole row of its table, or names that table's row type.
-fn has_own_row(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
+fn key_uses_own_row_type(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
     let kind = pg::binding::TextKind::PartitionKey;
     let names = analyzer_catalog::for_expression(key, table.id, catalog).ok();
     let referenced = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
@@ -314,7 +316,7 @@ fn has_own_row(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) ->
 }
 
 /// Returns a table's deparsed partition key. Fails with 0A000 for a unique constraint that does not contain the key.
-fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<String> {
+fn validate_partition_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<String> {
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::new(table.clone()));
     let names = analyzer_catalog::of_table(table, &catalog)?;
@@ -336,14 +338,16 @@ fn checked_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<Strin
 /// Fails with 0A000 for unique constraints of a partitioned table that do not contain its partition key.
 pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
     match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
-        Some(table) => inheritance::check_all_inherited(table).and_then(|()| checked_key(pending, table)).map(drop),
+        Some(table) => {
+            inheritance::check_all_inherited(table).and_then(|()| validate_partition_key(pending, table)).map(drop)
+        }
         None => Ok(()),
     }
 }
 
 /// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
 /// no rows yet.
-async fn enter(
+async fn attach_to_parents(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
@@ -355,18 +359,20 @@ async fn enter(
         let (name, verb) = (&parent.name, if is_new { "create" } else { "attach" });
         match (table.is_temporary(), parent.is_temporary(), bound) {
             (true, false, Some(_)) => {
-                return wrong_kind(format!(
+                return wrong_kind_error(format!(
                     "cannot {verb} a temporary relation as partition of permanent relation \"{name}\""
                 ));
             }
             (false, true, Some(_)) => {
-                return wrong_kind(format!(
+                return wrong_kind_error(format!(
                     "cannot {verb} a permanent relation as partition of temporary relation \"{name}\""
                 ));
             }
-            (false, true, None) => return wrong_kind(format!("cannot inherit from temporary relation \"{name}\"")),
+            (false, true, None) => {
+                return wrong_kind_error(format!("cannot inherit from temporary relation \"{name}\""));
+            }
             _ if table.family.materialized.or(parent.family.materialized).is_some() => {
-                return wrong_kind("a materialized view takes no part in inheritance");
+                return wrong_kind_error("a materialized view takes no part in inheritance");
             }
             _ => {}
         }
@@ -387,10 +393,10 @@ async fn enter(
     let (Some(bound), [parent, ..]) = (bound, parents) else { return Ok(()) };
     let mut names = analyzer_catalog::tree(&pending.catalog, parent.id, Some(table.id))?;
     let bound = names.become_partition(table.id, parent.id, bound, place.session_snapshot)?;
-    change_family(pending, table.id, |family| {
+    update_relationships(pending, table.id, |family| {
         family.partition = Some(Partition { bound, constraint: String::new() });
     });
-    for id in constrain(pending, &names, table.id)? {
+    for id in update_partition_constraints(pending, &names, table.id)? {
         let is_it = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
         if !(is_it && is_new) {
             check_rows(place, pending, id, is_it).await?;
@@ -399,7 +405,7 @@ async fn enter(
     Ok(())
 }
 
-pub(crate) fn change_family(pending: &mut PendingDdl, table: u32, change: impl FnOnce(&mut TableRelationships)) {
+pub(crate) fn update_relationships(pending: &mut PendingDdl, table: u32, change: impl FnOnce(&mut TableRelationships)) {
     let Some(table) = pending.catalog.by_id(table) else { return };
     let mut new = foreign_key::next(table);
     change(&mut new.family);
@@ -413,7 +419,11 @@ pub fn is_default(table: &TableDescriptor) -> bool {
 
 /// Recomputes the partition constraints after the table `moved` was attached or detached. Returns the ids of the
 /// partitions whose constraint changed.
-fn constrain(pending: &mut PendingDdl, names: &pg::AnalyzerCatalog, moved: u32) -> SqlResult<Vec<u32>> {
+fn update_partition_constraints(
+    pending: &mut PendingDdl,
+    names: &pg::AnalyzerCatalog,
+    moved: u32,
+) -> SqlResult<Vec<u32>> {
     let (mut changed, catalog) = (Vec::new(), &pending.catalog);
     let may_change = |id: u32| {
         let mut upward = std::iter::successors(catalog.by_id(id), |table| catalog.partitioned(table.id));
@@ -422,7 +432,7 @@ fn constrain(pending: &mut PendingDdl, names: &pg::AnalyzerCatalog, moved: u32) 
     for (id, constraint) in names.partition_constraints(may_change)? {
         let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
         if existing.is_some_and(|existing| existing.constraint != constraint) {
-            change_family(pending, id, |family| {
+            update_relationships(pending, id, |family| {
                 family.partition.iter_mut().for_each(|partition| partition.constraint.clone_from(&constraint));
             });
             changed.push(id);
@@ -474,7 +484,7 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
         pending.put(Arc::new(parent));
     }
     if !left.is_empty() {
-        change_family(pending, table, |family| {
+        update_relationships(pending, table, |family| {
             family.parents.retain(|parent| !left.contains(parent));
             family.partition = None;
             family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
@@ -484,25 +494,30 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
     // them.
     if from.is_some() && family.partitioned_by.is_some() {
         let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
-        constrain(pending, &names, table)?;
+        update_partition_constraints(pending, &names, table)?;
     }
     // Recompute the default partition's constraint, which must accept the removed partition's values again.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
         && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
     {
         let names = analyzer_catalog::tree(&pending.catalog, *parent, None)?;
-        constrain(pending, &names, table)?;
+        update_partition_constraints(pending, &names, table)?;
     }
     Ok(())
 }
 
 /// Fails with 42809 (`wrong_object_type`).
-fn wrong_kind(message: impl Into<String>) -> SqlResult<()> {
+fn wrong_kind_error(message: impl Into<String>) -> SqlResult<()> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
 
 pub(crate) fn check_partitioned(table: &Table) -> SqlResult<()> {
-    table.family.partitioned_by.as_ref().map(drop).ok_or_else(|| not_partitioned(format!("table \"{}\"", table.name)))
+    table
+        .family
+        .partitioned_by
+        .as_ref()
+        .map(drop)
+        .ok_or_else(|| not_partitioned_error(format!("table \"{}\"", table.name)))
 }
 
 /// Runs ATTACH PARTITION. The new partition and its subpartitions get the parent's indexes and foreign keys.
@@ -516,17 +531,17 @@ pub async fn attach(
     check_partitioned(table)?;
     match &partition.family {
         TableRelationships { partition: Some(_), .. } => {
-            wrong_kind(format!("\"{}\" is already a partition", partition.name))
+            wrong_kind_error(format!("\"{}\" is already a partition", partition.name))
         }
-        family if !family.parents.is_empty() => wrong_kind("cannot attach inheritance child as partition"),
+        family if !family.parents.is_empty() => wrong_kind_error("cannot attach inheritance child as partition"),
         TableRelationships { partitioned_by: None, children, .. } if !children.is_empty() => {
-            wrong_kind("cannot attach inheritance parent as partition")
+            wrong_kind_error("cannot attach inheritance parent as partition")
         }
         _ => check_attachable(pending, partition, table),
     }?;
-    enter(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
+    attach_to_parents(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
     let occasion = partition_index::IndexCloneReason::Attach;
-    Box::pin(partition_index::inherit(place, pending, partition.id, table.id, occasion)).await?;
+    Box::pin(partition_index::inherit_indexes(place, pending, partition.id, table.id, occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
         check_keys(pending, member.id)?;
@@ -539,7 +554,7 @@ pub async fn attach(
     Ok(())
 }
 
-/// Like [`check_child`], for a new partition of `table`. Also fails with 42804 if it has further columns, and with
+/// Like [`check_can_inherit`], for a new partition of `table`. Also fails with 42804 if it has further columns, and with
 /// 0A000 if it would inherit a foreign key to itself.
 fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> SqlResult<()> {
     let (name, members) = (&partition.name, pending.catalog.descendants(partition.id));
@@ -549,7 +564,7 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
             .with_detail("The new partition may contain only the columns present in parent."));
     }
-    check_child(pending, partition, table)?;
+    check_can_inherit(pending, partition, table)?;
     let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|member| member.id == key.parent)) else {
         return Ok(());
     };
@@ -563,19 +578,21 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
 /// Runs ALTER TABLE … INHERIT.
 pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
     match (&table.family, &parent.family) {
-        (TableRelationships { partition: Some(_), .. }, _) => wrong_kind("cannot change inheritance of a partition"),
+        (TableRelationships { partition: Some(_), .. }, _) => {
+            wrong_kind_error("cannot change inheritance of a partition")
+        }
         (TableRelationships { partitioned_by: Some(_), .. }, _) => {
-            wrong_kind("cannot change inheritance of partitioned table")
+            wrong_kind_error("cannot change inheritance of partitioned table")
         }
         (_, TableRelationships { partitioned_by: Some(_), .. }) => {
-            wrong_kind(format!("cannot inherit from partitioned table \"{}\"", parent.name))
+            wrong_kind_error(format!("cannot inherit from partitioned table \"{}\"", parent.name))
         }
-        (_, TableRelationships { partition: Some(_), .. }) => wrong_kind("cannot inherit from a partition"),
+        (_, TableRelationships { partition: Some(_), .. }) => wrong_kind_error("cannot inherit from a partition"),
         (family, _) if family.parents.contains(&parent.id) => {
             let message = format!("relation \"{}\" would be inherited from more than once", parent.name);
             Err(SqlError::new(SqlState::DUPLICATE_TABLE, message))
         }
-        _ => check_child(pending, table, parent),
+        _ => check_can_inherit(pending, table, parent),
     }?;
     let catalog = Arc::clone(&pending.catalog);
     let columns = table
@@ -586,13 +603,13 @@ pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
     let checks =
         table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
     let table = inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
-    enter(place, pending, &table, false, std::slice::from_ref(parent), None).await
+    attach_to_parents(place, pending, &table, false, std::slice::from_ref(parent), None).await
 }
 
 /// Runs ALTER TABLE … NO INHERIT.
 pub fn disinherit(pending: &mut PendingDdl, table: &Table, parent: &Table) -> SqlResult<()> {
     if table.family.partition.is_some() {
-        return wrong_kind("cannot change inheritance of a partition");
+        return wrong_kind_error("cannot change inheritance of a partition");
     }
     if !table.family.parents.contains(&parent.id) {
         let message = format!("relation \"{}\" is not a parent of relation \"{}\"", parent.name, table.name);
@@ -603,7 +620,7 @@ pub fn disinherit(pending: &mut PendingDdl, table: &Table, parent: &Table) -> Sq
 
 /// Checks that a table can become a child of `parent`. Fails with 42804 if it lacks a column or constraint of the
 /// parent, and with 42P07 if the inheritance would be circular.
-fn check_child(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
+fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);

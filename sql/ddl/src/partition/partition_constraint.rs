@@ -60,7 +60,7 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
         for (dropped_id, ..) in
             table.partition_constraints().filter(|constraint| keys.iter().all(|(_, key)| key.id != constraint.0))
         {
-            annotate(pending, table.id, dropped_id, None);
+            store_constraint_name(pending, table.id, dropped_id, None);
         }
         for (child, key) in keys.into_iter().filter(|(_, key)| table.partition_constraint(key.id).is_none()) {
             lacking.entry(key.id).or_insert((child, key, Vec::new())).2.push(table.id);
@@ -72,16 +72,16 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
             partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
-        let (columns, taken_names) = (index::joined(child, &key.columns), constraint::names_of(child));
+        let (columns, taken_names) = (index::joined(child, &key.columns), constraint::constraint_names(child));
         for (id, partition) in (first_id..).zip(partitions) {
             let name = pending.catalog.free_name(&child.schema, [&child.name, &columns], "fkey", &taken_names);
-            annotate(pending, partition, key.id, Some(format!("{id},{name}")));
+            store_constraint_name(pending, partition, key.id, Some(format!("{id},{name}")));
         }
     }
     Ok(())
 }
 
-fn annotate(pending: &mut PendingDdl, partition: u32, key: u32, constraint: Option<String>) {
+fn store_constraint_name(pending: &mut PendingDdl, partition: u32, key: u32, constraint: Option<String>) {
     let Some(mut new) = pending.catalog.by_id(partition).map(|table| foreign_key::next(table)) else { return };
     new.annotate(AnnotationKind::PartitionConstraint, key, constraint);
     pending.put(Arc::new(new));
@@ -109,19 +109,23 @@ pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: 
     else {
         return Ok(());
     };
-    let Some(key) = key_of(catalog, table, name) else { return Ok(()) };
+    let Some(key) = foreign_key_of(catalog, table, name) else { return Ok(()) };
     Err(match action {
         AlterAction::DropConstraint { .. } => {
             let message = format!("cannot drop inherited constraint \"{name}\" of relation \"{}\"", table.name);
             SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
         }
-        AlterAction::AlterConstraint(..) => foreign_key::not_alterable(table, name, (table, key)),
+        AlterAction::AlterConstraint(..) => foreign_key::derived_constraint_error(table, name, (table, key)),
         _ => SqlError::unsupported("renaming the constraint that a foreign key has for one referenced partition"),
     })
 }
 
 /// If `name` is a partition constraint of `table`, returns its foreign key.
-pub(crate) fn key_of<'a>(catalog: &'a CatalogSnapshot, table: &Table, name: &str) -> Option<&'a ForeignKeyDescriptor> {
+pub(crate) fn foreign_key_of<'a>(
+    catalog: &'a CatalogSnapshot,
+    table: &Table,
+    name: &str,
+) -> Option<&'a ForeignKeyDescriptor> {
     let constraint =
         catalog.partition_constraints_named(name).into_iter().find(|constraint| constraint.child.id == table.id)?;
     (!table.has_constraint(name)).then_some(constraint.key)

@@ -39,7 +39,7 @@ pub(crate) enum IndexCloneReason {
     Attach,
 }
 
-pub(crate) fn current(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
+pub(crate) fn current_table(pending: &PendingDdl, id: u32) -> SqlResult<Table> {
     pending.catalog.by_id(id).cloned().ok_or_else(|| SqlError::internal(format!("table {id} has gone")))
 }
 
@@ -72,34 +72,36 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
 }
 
 /// Returns whether the index `link.own` of `table` has the definition of the index `link.above` of `parent`.
-fn matches(table: &TableDescriptor, parent: &TableDescriptor, link: IndexLink) -> bool {
+fn matches_parent_index(table: &TableDescriptor, parent: &TableDescriptor, link: IndexLink) -> bool {
     let pair = find_index(table, link.own).zip(find_index(parent, link.above));
     pair.is_some_and(|(index, above)| has_same_definition(&index, &above))
 }
 
 /// Returns the name of a key column of the primary key `above` that allows NULL in the partition `table`.
-fn nullable_key(table: &TableDescriptor, parent: &TableDescriptor, above: u32) -> Option<String> {
+fn nullable_key_column(table: &TableDescriptor, parent: &TableDescriptor, above: u32) -> Option<String> {
     let key = find_index(parent, above).filter(|index| index.primary)?;
     let is_nullable = |name: &&String| table.position(name).is_some_and(|at| table.columns[at].nullable);
     key.key_names().find(is_nullable).cloned()
 }
 
 /// Returns whether the cluster version allows recording the hierarchy.
-async fn is_recorded(place: DdlScope<'_>) -> SqlResult<bool> {
+async fn can_record_links(place: DdlScope<'_>) -> SqlResult<bool> {
     match place.gateway.check_cluster_version(&[Feature::ExtendedObjects]).await {
         Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => Ok(false),
         checked => checked.map(|()| true),
     }
 }
 
-pub(crate) fn change(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
+pub(crate) fn update_descriptor(pending: &mut PendingDdl, table: &Table, change: impl FnOnce(&mut TableDescriptor)) {
     let mut new = foreign_key::next(table);
     change(&mut new);
     pending.put(Arc::new(new));
 }
 
 pub(crate) fn set_incomplete(pending: &mut PendingDdl, table: &Table, index: u32, is_incomplete: bool) {
-    change(pending, table, |new| new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new)));
+    update_descriptor(pending, table, |new| {
+        new.annotate(AnnotationKind::IncompleteIndex, index, is_incomplete.then(String::new))
+    });
 }
 
 /// Records one more link, if the partition records any. `is_copy` says that its index was made for the parent's.
@@ -109,7 +111,7 @@ pub(crate) fn add_link(pending: &mut PendingDdl, table: &Table, link: IndexLink,
     }
     let mut links = index_links(&pending.catalog, table);
     links.push(link);
-    change(pending, table, |new| {
+    update_descriptor(pending, table, |new| {
         new.store_index_links(&links);
         if is_copy {
             new.annotate(AnnotationKind::InheritedIndex, link.own, Some(String::new()));
@@ -132,19 +134,19 @@ pub async fn create(
     }
     let create = CreateIndex { concurrently: false, ..create.clone() };
     let notice = index::create(place.gateway, pending, &create, place.transaction).await?;
-    extend(place, pending, &table, create.only).await.map(|()| notice)
+    propagate_new_indexes(place, pending, &table, create.only).await.map(|()| notice)
 }
 
 /// Gives the partitions of a table an index for each one that the table did not have as `before`. With `only` they get
 /// none, and the new indexes are invalid.
-pub(crate) fn extend<'a>(
+pub(crate) fn propagate_new_indexes<'a>(
     place: DdlScope<'a>,
     pending: &'a mut PendingDdl,
     before: &'a TableDescriptor,
     only: bool,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
-        let (old, mut added) = (before.index_ids(), current(pending, before.id)?.index_ids());
+        let (old, mut added) = (before.index_ids(), current_table(pending, before.id)?.index_ids());
         added.retain(|id| !old.contains(id));
         if added.is_empty() || before.family.partitioned_by.is_none() {
             return Ok(());
@@ -152,28 +154,30 @@ pub(crate) fn extend<'a>(
         partition::check_keys(pending, before.id)?;
         // A new primary key has the id of a dropped one, but must not take over its `relhassubclass`.
         if added.contains(&PRIMARY_INDEX) {
-            let table = current(pending, before.id)?;
-            change(pending, &table, |new| new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None));
+            let table = current_table(pending, before.id)?;
+            update_descriptor(pending, &table, |new| {
+                new.annotate(AnnotationKind::FormerIndexChild, PRIMARY_INDEX, None)
+            });
         }
-        let is_recorded = is_recorded(place).await?;
+        let is_recorded = can_record_links(place).await?;
         let mut incomplete = Vec::new();
         for id in before.family.children.clone() {
-            let partition = current(pending, id)?;
+            let partition = current_table(pending, id)?;
             if is_recorded && partition.stored_index_links().is_none() {
                 let mut links = index_links(&pending.catalog, &partition);
                 links.retain(|link| !added.contains(&link.above));
-                change(pending, &partition, |new| new.store_index_links(&links));
+                update_descriptor(pending, &partition, |new| new.store_index_links(&links));
             }
             for above in added.clone() {
-                let is_valid =
-                    !only && provide(place, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
+                let is_valid = !only
+                    && attach_or_create_index(place, pending, id, before.id, above, IndexCloneReason::NewIndex).await?;
                 if !is_valid && is_recorded && !incomplete.contains(&above) {
                     incomplete.push(above);
                 }
             }
         }
         for index in incomplete {
-            let table = current(pending, before.id)?;
+            let table = current_table(pending, before.id)?;
             set_incomplete(pending, &table, index, true);
         }
         Ok(())
@@ -181,27 +185,27 @@ pub(crate) fn extend<'a>(
 }
 
 /// Gives a table that has just become a partition of `parent` an index for each of the parent's.
-pub(crate) async fn inherit(
+pub(crate) async fn inherit_indexes(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: u32,
     parent: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<()> {
-    if is_recorded(place).await? {
-        let partition = current(pending, table)?;
-        change(pending, &partition, |new| new.store_index_links(&[]));
+    if can_record_links(place).await? {
+        let partition = current_table(pending, table)?;
+        update_descriptor(pending, &partition, |new| new.store_index_links(&[]));
     }
-    let indexes = current(pending, parent)?.index_ids();
+    let indexes = current_table(pending, parent)?.index_ids();
     for above in indexes {
-        provide(place, pending, table, parent, above, occasion).await?;
+        attach_or_create_index(place, pending, table, parent, above, occasion).await?;
     }
     Ok(())
 }
 
 /// Attaches a fitting index of a partition to the index `above` of its parent, and creates one if there is none.
 /// Returns whether the attached index is valid.
-async fn provide(
+async fn attach_or_create_index(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: u32,
@@ -209,28 +213,28 @@ async fn provide(
     above: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<bool> {
-    let (table, parent) = (current(pending, table)?, current(pending, parent)?);
+    let (table, parent) = (current_table(pending, table)?, current_table(pending, parent)?);
     let links = index_links(&pending.catalog, &table);
     let found = table.index_ids().into_iter().find(|&index_id| {
         links.iter().all(|link| link.own != index_id || link.above == above)
-            && matches(&table, &parent, IndexLink { own: index_id, above })
+            && matches_parent_index(&table, &parent, IndexLink { own: index_id, above })
             && (table.is_key_index(index_id) || !parent.is_key_index(above))
             && (table.is_valid_index(index_id) || occasion != IndexCloneReason::Attach)
-            && nullable_key(&table, &parent, above).is_none()
+            && nullable_key_column(&table, &parent, above).is_none()
     });
     let index_id = match found {
         Some(index_id) => index_id,
-        None => Box::pin(copy(place, pending, &table, &parent, above)).await?,
+        None => Box::pin(clone_parent_index(place, pending, &table, &parent, above)).await?,
     };
     let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
     if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
-        let (now, names) = (current(pending, table.id)?, Some(names.to_owned()));
-        change(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
+        let (now, names) = (current_table(pending, table.id)?, Some(names.to_owned()));
+        update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
     }
     if found.is_none() {
-        extend(place, pending, &table, false).await?;
+        propagate_new_indexes(place, pending, &table, false).await?;
     }
-    let table = current(pending, table.id)?;
+    let table = current_table(pending, table.id)?;
     add_link(pending, &table, IndexLink { own: index_id, above }, is_copy);
     Ok(table.is_valid_index(index_id))
 }
@@ -253,12 +257,12 @@ pub(crate) fn name_of_copy(
     }
     let label = if parent.is_key_index(above) { "key" } else { "idx" };
     let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
-    let taken_names = if parent.is_key_index(above) { constraint::names_of(table) } else { Vec::new() };
+    let taken_names = if parent.is_key_index(above) { constraint::constraint_names(table) } else { Vec::new() };
     Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken_names))
 }
 
 /// Creates on `table` a copy of the index `above` of `parent`, with its constraint. Returns the copy's id.
-pub(crate) async fn copy(
+pub(crate) async fn clone_parent_index(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
@@ -270,7 +274,7 @@ pub(crate) async fn copy(
     original.indexes.retain(|index| index.id == above);
     original.expression_indexes.retain(|index| index.id == above);
     let name = name_of_copy(&pending.catalog, table, parent, above);
-    let key = definition::keys(&original).next();
+    let key = definition::key_constraint_clauses(&original).next();
     if let Some(mut key) = key {
         key.name.clone_from(&name);
         constraint::add(place.gateway, pending, table, &Constraint::Key(key), false, place.transaction).await?;
@@ -280,13 +284,13 @@ pub(crate) async fn copy(
         statement.name.clone_from(&name);
         index::create(place.gateway, pending, &statement, place.transaction).await?;
     }
-    let table = current(pending, table.id)?;
+    let table = current_table(pending, table.id)?;
     name.and_then(|name| table.index_id(&name)).ok_or_else(|| SqlError::internal("a partition has not got its index"))
 }
 
 /// Returns the table and the id of the named index. Fails with 42P01 for an unknown name, and with 42P17 for another
 /// relation.
-fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, u32)> {
+fn resolve_index(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, u32)> {
     let is_index = catalog.securable_relation(&name.pair())?.class == Class::Index;
     let table = catalog.table_of_index(name.schema.as_deref(), &name.name).filter(|_| is_index);
     let found = table.and_then(|table| Some((Arc::clone(table), table.index_id(&name.name)?)));
@@ -297,7 +301,7 @@ fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(Table, 
 /// 42P17 if their definitions differ.
 pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationName) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let ((parent, above_id), (table, own_id)) = (resolve(&catalog, above)?, resolve(&catalog, name)?);
+    let ((parent, above_id), (table, own_id)) = (resolve_index(&catalog, above)?, resolve_index(&catalog, name)?);
     let (link, links) = (IndexLink { own: own_id, above: above_id }, index_links(&catalog, &table));
     let is_partition = catalog.partitioned(table.id).is_some_and(|current_parent| current_parent.id == parent.id);
     let (own_name, above) = (&name.name, &above.name);
@@ -305,21 +309,21 @@ pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationNam
     let (state, detail) = if !is_partition {
         (in_use, format!("Index \"{own_name}\" is not an index on any partition of table \"{}\".", parent.name))
     } else if links.contains(&link) {
-        return validate(pending, parent.id, above_id);
+        return validate_partitioned_index(pending, parent.id, above_id);
     } else if links.iter().any(|other| other.above == above_id) {
         (in_use, format!("Another index is already attached for partition \"{}\".", table.name))
     } else if links.iter().any(|other| other.own == own_id) {
         (in_use, format!("Index \"{own_name}\" is already attached to another index."))
-    } else if !matches(&table, &parent, link) {
+    } else if !matches_parent_index(&table, &parent, link) {
         (different, "The index definitions do not match.".to_owned())
     } else if parent.is_key_index(above_id) && !table.is_key_index(own_id) {
         let constraint = format!("The index \"{above}\" belongs to a constraint in table \"{}\"", parent.name);
         (different, format!("{constraint} but no constraint exists for index \"{own_name}\"."))
-    } else if let Some(column) = nullable_key(&table, &parent, above_id) {
+    } else if let Some(column) = nullable_key_column(&table, &parent, above_id) {
         (different, format!("Column \"{column}\" of relation \"{}\" is not marked NOT NULL.", table.name))
     } else {
         add_link(pending, &table, link, false);
-        return validate(pending, parent.id, above_id);
+        return validate_partitioned_index(pending, parent.id, above_id);
     };
     let message = format!("cannot attach index \"{own_name}\" as a partition of index \"{above}\"");
     Err(SqlError::new(state, message).with_detail(detail))
@@ -327,8 +331,8 @@ pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationNam
 
 /// Makes an index of a partitioned table valid if each partition has a valid index attached to it. Then does the same
 /// for the index above.
-fn validate(pending: &mut PendingDdl, table: u32, index: u32) -> SqlResult<()> {
-    let (catalog, table) = (Arc::clone(&pending.catalog), current(pending, table)?);
+fn validate_partitioned_index(pending: &mut PendingDdl, table: u32, index: u32) -> SqlResult<()> {
+    let (catalog, table) = (Arc::clone(&pending.catalog), current_table(pending, table)?);
     let is_covered = |partition: &Table| {
         index_links(&catalog, partition).iter().any(|link| link.above == index && partition.is_valid_index(link.own))
     };
@@ -339,7 +343,7 @@ fn validate(pending: &mut PendingDdl, table: u32, index: u32) -> SqlResult<()> {
         set_incomplete(pending, &table, index, false);
     }
     match (catalog.partitioned(table.id), index_links(&catalog, &table).into_iter().find(|link| link.own == index)) {
-        (Some(parent), Some(link)) => validate(pending, parent.id, link.above),
+        (Some(parent), Some(link)) => validate_partitioned_index(pending, parent.id, link.above),
         _ => Ok(()),
     }
 }

@@ -23,7 +23,7 @@ use pg::{
 
 use crate::PendingDdl;
 
-fn invalid(message: String, detail: impl Into<String>) -> SqlError {
+fn invalid_parameter_error(message: String, detail: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message).with_detail(detail)
 }
 
@@ -31,7 +31,8 @@ fn invalid(message: String, detail: impl Into<String>) -> SqlError {
 pub fn locks(statement: &PublicationStatement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     use pg::ddl::PublicationAction::{Add, Create, Set};
     let (Create(Some(members), _) | Add(members) | Set(members)) = &statement.action else { return Vec::new() };
-    let tables = tables(catalog, &members.tables, |name| publishable(catalog, name)).unwrap_or_default();
+    let tables =
+        resolve_tables(catalog, &members.tables, |name| resolve_publishable_table(catalog, name)).unwrap_or_default();
     tables.into_iter().map(|(table, _)| (table.id, Mode::ShareUpdateExclusive)).collect()
 }
 
@@ -53,7 +54,7 @@ pub async fn run(
         PublicationAction::Create(..) => {}
         PublicationAction::Comment(text) => publication.comment.clone_from(text),
         PublicationAction::Rename(new) => {
-            check_unused(&catalog, Class::Publication, new)?;
+            check_name_unused(&catalog, Class::Publication, new)?;
             name.clone_from(new);
         }
         PublicationAction::SetParameters(parameters) => {
@@ -75,7 +76,7 @@ pub async fn run(
 }
 
 /// Fails with 42710 if a publication or an event trigger has this name.
-pub(crate) fn check_unused(catalog: &CatalogSnapshot, class: Class, name: &str) -> SqlResult<()> {
+pub(crate) fn check_name_unused(catalog: &CatalogSnapshot, class: Class, name: &str) -> SqlResult<()> {
     let duplicate_error =
         SqlError::new(SqlState::DUPLICATE_OBJECT, format!("{} \"{name}\" already exists", class.noun()));
     if catalog.unqualified(class, name).is_ok() { Err(duplicate_error) } else { Ok(()) }
@@ -94,7 +95,7 @@ async fn create(
         let scope = if members.is_none() { "ALL TABLES" } else { "TABLES IN SCHEMA" };
         return Err(denied(format!("must be superuser to create FOR {scope} publication")));
     }
-    check_unused(&catalog, Class::Publication, &statement.name)?;
+    check_name_unused(&catalog, Class::Publication, &statement.name)?;
     let mut properties = Publication { all_tables: members.is_none(), ..Publication::default() };
     set_parameters(
         &mut properties,
@@ -127,7 +128,7 @@ fn check_partitioned_tables(catalog: &CatalogSnapshot, object: &Object, new: &Pu
             PublishedTable { columns, .. } if !columns.is_empty() => "column list",
             _ => continue,
         };
-        return Err(invalid(
+        return Err(invalid_parameter_error(
             format!("cannot set parameter {PARAMETER} to false for publication \"{}\"", object.name),
             format!(
                 "The publication contains a {clause} for partitioned table \"{}\", which is not allowed when \
@@ -155,7 +156,7 @@ fn check_members(catalog: &CatalogSnapshot, object: &Object, members: &MemberLis
 
 /// Returns the table that a clause names. Fails with 42501 unless the user owns it, and with 22023 for a relation that
 /// cannot be published.
-fn publishable<'a>(catalog: &'a CatalogSnapshot, clause: &TableClause) -> SqlResult<&'a Table> {
+fn resolve_publishable_table<'a>(catalog: &'a CatalogSnapshot, clause: &TableClause) -> SqlResult<&'a Table> {
     let found = catalog.securable_relation(&clause.name.pair())?;
     catalog.check_owner(&found)?;
     let kinds = match (found.class, catalog.table_with(found.oid)) {
@@ -167,12 +168,12 @@ fn publishable<'a>(catalog: &'a CatalogSnapshot, clause: &TableClause) -> SqlRes
         (other, _) => format!("{}s", other.noun()),
     };
     let message = format!("cannot add relation \"{}\" to publication", found.name);
-    Err(invalid(message, format!("This operation is not supported for {kinds}.")))
+    Err(invalid_parameter_error(message, format!("This operation is not supported for {kinds}.")))
 }
 
 /// Returns the listed tables and their inheritance children, each once and with its clause. Fails with 42710 if a table
 /// is listed twice, and has a row filter or a column list.
-fn tables<'a, 'c>(
+fn resolve_tables<'a, 'c>(
     catalog: &'a CatalogSnapshot,
     clauses: &'c [TableClause],
     resolve: impl Fn(&TableClause) -> SqlResult<&'a Table>,
@@ -205,7 +206,7 @@ fn tables<'a, 'c>(
 }
 
 /// Returns the listed schemas, each once. Fails with 3F000 for an unknown one.
-fn schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult<Vec<Securable>> {
+fn resolve_schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult<Vec<Securable>> {
     let mut found = Vec::new();
     for name in &members.schemas {
         let none = || SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected for CURRENT_SCHEMA");
@@ -220,8 +221,8 @@ fn schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult<Vec<Sec
 fn drop_members(pending: &mut PendingDdl, publication: &Object, members: &MemberList) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let absent = |message: String| SqlError::new(SqlState::UNDEFINED_OBJECT, message + " not part of the publication");
-    let schemas = schemas(&catalog, members)?;
-    for (table, clause) in tables(&catalog, &members.tables, |clause| catalog.relation(&clause.name))? {
+    let schemas = resolve_schemas(&catalog, members)?;
+    for (table, clause) in resolve_tables(&catalog, &members.tables, |clause| catalog.relation(&clause.name))? {
         if !clause.columns.is_empty() {
             return Err(SqlError::syntax("column list must not be specified in ALTER PUBLICATION ... DROP"));
         }
@@ -265,7 +266,7 @@ async fn put_members(
     }
     let has_columns = pending.catalog.listed_tables(publication.id).any(|(.., listed)| !listed.columns.is_empty());
     if has_columns && !members.schemas.is_empty() {
-        return Err(invalid(
+        return Err(invalid_parameter_error(
             format!("cannot add schema to publication \"{}\"", publication.name),
             "Schemas cannot be added if any tables that specify a column list are already part of the publication.",
         ));
@@ -289,13 +290,18 @@ fn new_members(
         objects: vec![publication.id],
         ..ObjectDescriptor::with_properties(0, kind, String::new(), properties)
     };
-    let schemas = schemas(catalog, members)?;
+    let schemas = resolve_schemas(catalog, members)?;
     let keeps_schemas = matches!(statement.action, PublicationAction::Add(_));
     let has_schemas = !schemas.is_empty() || (keeps_schemas && catalog.listed_schemas(publication.id).next().is_some());
-    for (table, clause) in tables(catalog, &members.tables, |clause| publishable(catalog, clause))? {
+    for (table, clause) in
+        resolve_tables(catalog, &members.tables, |clause| resolve_publishable_table(catalog, clause))?
+    {
         check_clauses(publication, table, clause, has_schemas)?;
-        let filter =
-            clause.filter.as_ref().map(|filter| row_filter(pending, table, filter, &statement.sql)).transpose()?;
+        let filter = clause
+            .filter
+            .as_ref()
+            .map(|filter| check_row_filter(pending, table, filter, &statement.sql))
+            .transpose()?;
         let read = filter.iter().flat_map(|text| table.read_by(text));
         let filter_columns = read.map(|at| table.columns[at].id).collect();
         let listed = PublishedTable { columns: column_list(table, &clause.columns)?, filter, filter_columns };
@@ -305,9 +311,9 @@ fn new_members(
     for Securable { name, .. } in schemas {
         let message = format!("cannot add schema \"{name}\" to publication");
         if name == PG_CATALOG {
-            return Err(invalid(message, "This operation is not supported for system schemas."));
+            return Err(invalid_parameter_error(message, "This operation is not supported for system schemas."));
         } else if name.starts_with(TEMPORARY) {
-            return Err(invalid(message, "Temporary schemas cannot be replicated."));
+            return Err(invalid_parameter_error(message, "Temporary schemas cannot be replicated."));
         }
         new.push(ObjectDescriptor { schema: name, ..member(ObjectKind::PublishedSchema, None) });
     }
@@ -319,7 +325,7 @@ fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_
     let is_ignored = table.family.partitioned_by.is_some()
         && !publication.publication().is_some_and(|properties| properties.via_root);
     if is_ignored && clause.filter.is_some() {
-        return Err(invalid(
+        return Err(invalid_parameter_error(
             format!("cannot use publication WHERE clause for relation \"{}\"", table.name),
             "WHERE clause cannot be used for a partitioned table when publish_via_partition_root is false.",
         ));
@@ -333,7 +339,7 @@ fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_
     let (schema, name) = (&table.schema, &table.name);
     let message =
         format!("cannot use column list for relation \"{schema}.{name}\" in publication \"{}\"", publication.name);
-    Err(invalid(message, format!("Column lists cannot be specified {place}.")))
+    Err(invalid_parameter_error(message, format!("Column lists cannot be specified {place}.")))
 }
 
 /// Returns the ids of the listed columns, ascending.
@@ -359,7 +365,7 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
 }
 
 /// Checks a row filter of the statement `sql`, and returns the text to store.
-fn row_filter(pending: &PendingDdl, table: &Table, filter: &RowFilter, sql: &str) -> SqlResult<String> {
+fn check_row_filter(pending: &PendingDdl, table: &Table, filter: &RowFilter, sql: &str) -> SqlResult<String> {
     let (catalog, located) = (&*pending.catalog, |error: pg::Error| SqlError::located(error, sql));
     let names = analyzer_catalog::for_expression(&filter.text, table.id, catalog)?;
     names.check_row_filter(table.id, filter, &pending.session_snapshot).map_err(located)?;

@@ -12,7 +12,7 @@ use pg::{
 };
 use replication::Lsn;
 
-use super::publication::check_unused;
+use super::publication::check_name_unused;
 
 /// Returns the subscription as the statement leaves it, or as it is before a DROP. A new one has the id 0. Fails with
 /// 42501 unless the user may run the statement, and with 55000 if the subscription's state forbids it.
@@ -22,7 +22,7 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
         if !catalog.is_superuser() {
             return Err(denied("must be superuser to create subscriptions"));
         }
-        check_unused(catalog, Class::Subscription, &name)?;
+        check_name_unused(catalog, Class::Subscription, &name)?;
         let mut properties = Subscription {
             connection: connection.clone(),
             slot_name: Some(name.clone()),
@@ -47,10 +47,10 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             edit_publications(&mut subscription.publications, *edit, names, &name)?;
         }
         SubscriptionAction::Enable(enabled) => subscription.enabled = *enabled,
-        SubscriptionAction::Skip(lsn) => subscription.skip_lsn = lsn.as_deref().map_or(Ok(0), skipped_lsn)?,
+        SubscriptionAction::Skip(lsn) => subscription.skip_lsn = lsn.as_deref().map_or(Ok(0), parse_skip_lsn)?,
         SubscriptionAction::Comment(text) => subscription.comment.clone_from(text),
         SubscriptionAction::Rename(new) => {
-            check_unused(catalog, Class::Subscription, new)?;
+            check_name_unused(catalog, Class::Subscription, new)?;
             name.clone_from(new);
         }
     }
@@ -133,7 +133,7 @@ fn edit_publications(
     }
 }
 
-fn skipped_lsn(text: &str) -> SqlResult<u64> {
+fn parse_skip_lsn(text: &str) -> SqlResult<u64> {
     match text.parse::<Lsn>()? {
         Lsn(0) => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid WAL location (LSN): {text}"))),
         Lsn(lsn) => Ok(lsn),

@@ -18,7 +18,7 @@ use pg::{
 use crate::{PendingDdl, constraint::foreign_key, object::sequence};
 
 /// Returns `error`, or with IF EXISTS a "skipping" notice instead.
-fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
+fn error_or_skip_notice(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
     match if_exists {
         true => Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message)))),
         false => Err(error),
@@ -26,7 +26,7 @@ fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
 }
 
 /// Returns error 55000: the column is not of the kind `description`.
-fn is_not(table: &Table, column: &str, description: &str) -> SqlError {
+fn wrong_column_kind_error(table: &Table, column: &str, description: &str) -> SqlError {
     let message = format!("column \"{column}\" of relation \"{}\" is not {description}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -34,7 +34,7 @@ fn is_not(table: &Table, column: &str, description: &str) -> SqlError {
 fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResult<Sequence> {
     let column = &table.columns[at];
     let sequence = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id));
-    sequence.cloned().ok_or_else(|| is_not(table, &column.name, "an identity column"))
+    sequence.cloned().ok_or_else(|| wrong_column_kind_error(table, &column.name, "an identity column"))
 }
 
 /// Runs SET GENERATED, RESTART or SET of a sequence option on an identity column.
@@ -64,7 +64,7 @@ pub(crate) fn drop_identity(
 ) -> SqlResult<Option<SqlError>> {
     match identity_sequence(pending, table, at) {
         Ok(drawn) => pending.drop_sequence(&drawn),
-        Err(error) => return skipped(error, if_exists),
+        Err(error) => return error_or_skip_notice(error, if_exists),
     }
     let mut new = foreign_key::next(table);
     (new.columns[at].identity, new.columns[at].sequence) = (None, None);
@@ -82,7 +82,7 @@ pub(crate) fn drop_expression(
 ) -> SqlResult<Option<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if table.columns[table.place_of(name)?].generated.is_none() {
-        return skipped(is_not(table, name, "a stored generated column"), if_exists);
+        return error_or_skip_notice(wrong_column_kind_error(table, name, "a stored generated column"), if_exists);
     }
     if only && !table.family.children.is_empty() {
         let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";
@@ -115,7 +115,9 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
     };
     let key = match table.foreign_keys.iter().find(|key| key.name == name) {
         Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
-        Some(key) => return Err(foreign_key::not_alterable(table, name, pending.catalog.declared_key(table, key))),
+        Some(key) => {
+            return Err(foreign_key::derived_constraint_error(table, name, pending.catalog.declared_key(table, key)));
+        }
         None if table.has_constraint(name) => {
             return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
         }
@@ -135,7 +137,7 @@ pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, 
 }
 
 /// Runs ALTER TABLE … ENABLE TRIGGER or DISABLE TRIGGER.
-pub(crate) fn switch_triggers(
+pub(crate) fn set_triggers_enabled(
     pending: &mut PendingDdl,
     table: &Table,
     which: &TriggerSelection,
@@ -188,7 +190,7 @@ pub(crate) fn switch_triggers(
 }
 
 /// Runs ENABLE or DISABLE RULE. `state` is the rule's new `ev_enabled`. Fails with 42704 for an unknown rule.
-pub(crate) fn switch_rule(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
+pub(crate) fn set_rule_enabled(pending: &mut PendingDdl, table: &Table, name: &str, state: char) -> SqlResult<()> {
     let is_it =
         |object: &&Object| object.kind == ObjectKind::Rule && object.rule_of == Some(table.id) && object.name == name;
     let Some(rule) = pending.catalog.users_of(table.id).find(is_it).map(|rule| rule.id) else {

@@ -111,8 +111,8 @@ impl AlterScope<'_> {
             A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
             A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::OfType(type_name) => super::typed_table::set_type(pending, table, type_name.as_ref())?,
-            A::SwitchRule(name, state) => action::switch_rule(pending, table, name, *state)?,
-            A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, which, verb, only)?,
+            A::SwitchRule(name, state) => action::set_rule_enabled(pending, table, name, *state)?,
+            A::SwitchTriggers(which, verb) => action::set_triggers_enabled(pending, table, which, verb, only)?,
             A::Hint(hint) => set_hint(pending, table, hint)?,
         }
         if matches!(
@@ -127,7 +127,7 @@ impl AlterScope<'_> {
             object::follow(pending, table)?;
         }
         if matches!(operation, A::AddColumn { .. }) {
-            Box::pin(crate::object::stored_type::follow_table(place, pending, &catalog, table.id)).await?;
+            Box::pin(crate::object::stored_type::rewrite_row_type_users(place, pending, &catalog, table.id)).await?;
         }
         Ok(notices)
     }
@@ -175,7 +175,7 @@ impl AlterScope<'_> {
         let source = match draws {
             Some(draws) => {
                 let is_named = matches!(draws, DefaultSequence::Named(_));
-                let id = self.draw(pending, &mut new, at, draws).await?;
+                let id = self.set_sequence_default(pending, &mut new, at, draws).await?;
                 let sequence = pending.catalog.sequence(id).cloned();
                 if is_named && let Some(sequence) = &sequence {
                     pending.catalog.check_sequence(sequence, catalog::access::SequenceUse::Next(&[]))?;
@@ -194,13 +194,13 @@ impl AlterScope<'_> {
                 }
                 let default = Expression::default("DEFAULT", &new.columns[at], &new.family.callable)?;
                 let has_constraints = pg::types::has_constraints(new.columns[at].column_type.pg_type.oid());
-                self.fill_with(&mut new, default, has_constraints)?
+                self.per_row_default_source(&mut new, default, has_constraints)?
             }
             (None, None) => None,
             (None, Some(text)) => {
                 let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
                 let default = Expression::default(&text, &new.columns[at], &callable)?;
-                self.fill_with(&mut new, default, false)?
+                self.per_row_default_source(&mut new, default, false)?
             }
         };
         let Some(source) = source else {
@@ -218,12 +218,17 @@ impl AlterScope<'_> {
 
     /// Returns the source of the last column of `new` if its default must be evaluated for each existing row: with
     /// `per_row`, or if it is volatile. Otherwise evaluates it once, for all of them.
-    fn fill_with(&self, new: &mut TableDescriptor, default: Expression, per_row: bool) -> SqlResult<Option<Source>> {
+    fn per_row_default_source(
+        &self,
+        new: &mut TableDescriptor,
+        default: Expression,
+        per_row: bool,
+    ) -> SqlResult<Option<Source>> {
         if per_row || default.is_volatile() {
             return Ok(Some(Source::Computed(Arc::new(default))));
         }
         let at = new.columns.len() - 1;
-        set_missing(new, at, &default.eval(&[], &self.transaction.evaluator)?);
+        set_missing_value(new, at, &default.eval(&[], &self.transaction.evaluator)?);
         Ok(None)
     }
 
@@ -245,7 +250,7 @@ impl AlterScope<'_> {
     }
 
     /// Makes a column take its default from a sequence, creating the sequence if necessary. Returns the sequence's id.
-    async fn draw(
+    async fn set_sequence_default(
         &self,
         pending: &mut PendingDdl,
         table: &mut TableDescriptor,
@@ -278,7 +283,7 @@ impl AlterScope<'_> {
         let at = table.place_of(name)?;
         let mut new = foreign_key::next(table);
         let column = &mut new.columns[at];
-        check_has_default(table, column, operation)?;
+        check_default_alterable(table, column, operation)?;
         match operation {
             ColumnAction::SetNotNull if !column.nullable => return Ok(None),
             ColumnAction::SetNotNull => {
@@ -292,7 +297,7 @@ impl AlterScope<'_> {
                     return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
                 }
                 if column.identity.is_some() {
-                    return Err(is_identity(table, name));
+                    return Err(identity_column_error(table, name));
                 }
                 if hint::is_in_replica_identity(table, name) {
                     let message = format!("column \"{name}\" is in index used as replica identity");
@@ -305,7 +310,7 @@ impl AlterScope<'_> {
             }
             ColumnAction::SetDefault(value) => {
                 if let Some(draws) = column::set_default(column, value) {
-                    self.draw(pending, &mut new, at, draws).await?;
+                    self.set_sequence_default(pending, &mut new, at, draws).await?;
                 }
                 default::bind(pending, &mut new, at)?;
             }
@@ -324,10 +329,10 @@ impl AlterScope<'_> {
             ColumnAction::AddIdentity(identity) => {
                 column::check_identity_type(column.column_type)?;
                 if column.nullable || column.identity.is_some() || column.default.is_some() {
-                    return Err(not_for_identity(table, column));
+                    return Err(cannot_add_identity_error(table, column));
                 }
                 let draws = column::set_identity(column, identity)?;
-                self.draw(pending, &mut new, at, draws).await?;
+                self.set_sequence_default(pending, &mut new, at, draws).await?;
             }
         }
         pending.put(Arc::new(new));
@@ -347,7 +352,7 @@ impl AlterScope<'_> {
         column::storable(&table.columns[at].name, to)?;
         super::row_type::check_not_recursive(table, to, &pending.catalog)?;
         super::row_type::check_unused(table, &pending.catalog)?;
-        check_unused(&pending.catalog, table, at)?;
+        check_column_unused(&pending.catalog, table, at)?;
         let column = &table.columns[at];
         if column.generated.is_some() && using.is_some() {
             return Err(SqlError::new(
@@ -379,21 +384,21 @@ impl AlterScope<'_> {
         if indexed {
             column::indexable(&new.columns[at])?;
         }
-        let converted = conversion(pending, &self.conversions.original(table), &mut new, at, using)?;
+        let converted = compile_conversion(pending, &self.conversions.stored_descriptor(table), &mut new, at, using)?;
         crate::expressions::follow_type(pending, &mut new, at)?;
         new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
         let keeps_rows = using.is_none()
             && !indexed
-            && !is_computed_from(table, &new, at)
+            && !needs_reevaluation(table, &new, at)
             && column.missing.is_none()
-            && keeps_values(from, to);
+            && is_storage_compatible(from, to);
         if let Some(stored) = new.columns[at].missing.take()
             && using.is_none()
-            && super::rewrite_reason::keeps_bytes(from, to, true)
+            && super::rewrite_reason::is_binary_compatible(from, to, true)
         {
             let mut row = vec![Datum::Null; table.columns.len()];
             row[at] = value_of(&stored, from)?;
-            set_missing(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
+            set_missing_value(&mut new, at, &converted.eval(&row, &self.transaction.evaluator)?);
         }
         let source = match using.is_none() && is_binary_coercible(from, to) {
             true => Source::Column(at),
@@ -406,7 +411,7 @@ impl AlterScope<'_> {
 }
 
 /// Sets the value that the column at position `at` has in the rows that are already stored.
-fn set_missing(table: &mut TableDescriptor, at: usize, value: &Datum) {
+fn set_missing_value(table: &mut TableDescriptor, at: usize, value: &Datum) {
     table.columns[at].missing = (!value.is_null()).then(|| alone(&table.columns[at], value));
 }
 
@@ -415,13 +420,13 @@ fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> Sq
     hint::alter(&mut new, &table.name, hint)?;
     pending.put(Arc::new(new));
     let pg::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
-    foreign_key::check_logging(&pending.catalog, table, *unlogged)?;
+    foreign_key::check_persistence_change(&pending.catalog, table, *unlogged)?;
     crate::object::sequence::follow_persistence(pending, table.id)
 }
 
 /// Compiles the expression that converts the column at position `at` to its type in `new`, and converts the column's
 /// default there. Fails with 42804 if there is no assignment cast for either.
-fn conversion(
+fn compile_conversion(
     pending: &PendingDdl,
     table: &Table,
     new: &mut TableDescriptor,
@@ -434,26 +439,26 @@ fn conversion(
     let saying = pending.catalog.saying(table, &text);
     let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
         _ if error.sqlstate != SqlState::DATATYPE_MISMATCH => error,
-        None => cannot_cast("column", column, to),
-        Some(_) => cannot_cast("result of USING clause for column", column, to)
+        None => cannot_cast_error("column", column, to),
+        Some(_) => cannot_cast_error("result of USING clause for column", column, to)
             .with_hint("You might need to add an explicit cast."),
     })?;
     if column.sequence.is_some() && Expression::default("0::int8", &new.columns[at], &table.family.callable).is_err() {
-        return Err(cannot_cast("default for column", column, to));
+        return Err(cannot_cast_error("default for column", column, to));
     }
     // A default that no built-in cast converts may still have a user-defined one.
     if let Some(text) = &new.columns[at].default
         && new.columns[at].sequence.is_none()
         && syntax::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
     {
-        default::bind(pending, new, at).map_err(|_| cannot_cast("default for column", column, to))?;
+        default::bind(pending, new, at).map_err(|_| cannot_cast_error("default for column", column, to))?;
     }
     Ok(converted)
 }
 
 /// Returns true if a change of the column at position `at` calls for evaluating expressions over it again: those of
 /// indexes always, and those of checks if the collation changes.
-fn is_computed_from(old: &TableDescriptor, new: &TableDescriptor, at: usize) -> bool {
+fn needs_reevaluation(old: &TableDescriptor, new: &TableDescriptor, at: usize) -> bool {
     let [before, after] =
         [old, new].map(|table| (table.declared_collation(&table.columns[at]), table.columns[at].collator));
     let checks = old.checks.iter().filter(|_| before != after).map(|check| &check.expr);
@@ -469,9 +474,11 @@ pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> 
         AlterAction::DropColumn { name, if_exists, cascade } => {
             (table.place_of(name).map(|at| table.column_address(at)), if_exists, cascade)
         }
-        AlterAction::DropConstraint { name, if_exists, cascade } => {
-            (table.constraint_address(name).ok_or_else(|| constraint::unknown(table, name)), if_exists, cascade)
-        }
+        AlterAction::DropConstraint { name, if_exists, cascade } => (
+            table.constraint_address(name).ok_or_else(|| constraint::unknown_constraint_error(table, name)),
+            if_exists,
+            cascade,
+        ),
         _ => return Ok(Request::default()),
     };
     let mut request = Request { cascade: *cascade, ..Request::default() };
@@ -479,7 +486,7 @@ pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> 
 }
 
 /// Fails with 0A000 if a generated column or another object uses the column: as in PostgreSQL, its type cannot change.
-fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
+fn check_column_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
     let column = &table.columns[at].name;
     for row in dependency::on(catalog, table.column_address(at)) {
         let depends = || format!("{} depends on column \"{column}\"", catalog.described(row.dependent));
@@ -507,10 +514,10 @@ fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResul
 }
 
 /// Fails with 42601 for SET DEFAULT or DROP DEFAULT of an identity column or a generated column.
-fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor, action: &ColumnAction) -> SqlResult<()> {
+fn check_default_alterable(table: &TableDescriptor, column: &ColumnDescriptor, action: &ColumnAction) -> SqlResult<()> {
     let name = &column.name;
     let (error, instead) = match (column.identity, &column.generated) {
-        (Some(_), _) => (is_identity(table, name), "IDENTITY"),
+        (Some(_), _) => (identity_column_error(table, name), "IDENTITY"),
         (_, Some(_)) => {
             let message = format!("column \"{name}\" of relation \"{}\" is a generated column", table.name);
             (SqlError::syntax(message), "EXPRESSION")
@@ -526,12 +533,12 @@ fn check_has_default(table: &TableDescriptor, column: &ColumnDescriptor, action:
     }
 }
 
-fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
+fn identity_column_error(table: &TableDescriptor, column: &str) -> SqlError {
     SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
 }
 
 /// Returns error 55000 with the reason why the column cannot become an identity column.
-fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
+fn cannot_add_identity_error(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
     let (name, relation) = (&column.name, &table.name);
     let message = match (column.identity.is_some(), column.default.is_some()) {
         (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
@@ -543,7 +550,7 @@ fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlEr
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn cannot_cast(description: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
+fn cannot_cast_error(description: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlError {
     let name = to.pg_type.sql_name();
     let message = format!("{description} \"{}\" cannot be cast automatically to type {name}", column.name);
     let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
@@ -554,7 +561,7 @@ fn cannot_cast(description: &str, column: &ColumnDescriptor, to: ColumnType) -> 
 }
 
 /// Returns whether every stored value of type `from` is also a valid stored value of type `to`.
-fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
+fn is_storage_compatible(from: ColumnType, to: ColumnType) -> bool {
     let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
     let width =
         |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|candidate| *candidate == pg_type);
@@ -576,12 +583,12 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
 /// Returns whether values of type `from` are valid values of type `to` both as stored and in memory. PostgreSQL does
 /// not rewrite a table for such a type change.
 fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
-    keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
+    is_storage_compatible(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
 /// After the columns of `parent` have moved, updates their positions in the foreign keys that reference it.
 /// `kept_positions[i]` is the old position of the column that is now at position `i`.
-pub(crate) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept_positions: &[usize]) {
+pub(crate) fn remap_referenced_columns(pending: &mut PendingDdl, parent: &Table, kept_positions: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
         let mut new = foreign_key::next(table);
@@ -678,7 +685,7 @@ pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlR
     }
     for old in sequences {
         let new = SequenceDescriptor { schema: schema.clone(), version: old.version + 1, ..(*old).clone() };
-        crate::object::sequence::put(pending, &old, new)?;
+        crate::object::sequence::store_descriptor(pending, &old, new)?;
     }
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
     pending.put(Arc::new(TableDescriptor { schema, ..foreign_key::next(&table) }));

@@ -45,7 +45,7 @@ enum AlterTablePass {
 
 impl AlterTablePass {
     /// Returns the pass in which a subcommand runs. `converted` are the positions of the columns that USING reads.
-    fn of(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
+    fn for_action(action: &AlterAction, table: &Table, converted: &[usize]) -> Self {
         match action {
             AlterAction::DropColumn { name, .. } if table.position(name).is_some_and(|at| converted.contains(&at)) => {
                 AlterTablePass::LateDrop
@@ -67,7 +67,7 @@ impl AlterTablePass {
         }
     }
 
-    fn of_constraint(constraint: &Constraint) -> Self {
+    fn for_constraint(constraint: &Constraint) -> Self {
         match constraint {
             Constraint::Key(key) if key.using_index.is_some() => AlterTablePass::UsingIndex,
             Constraint::Key(_) | Constraint::Exclusion(_) => AlterTablePass::AddIndex,
@@ -116,7 +116,7 @@ fn applies_to(action: &AlterAction, class: Class) -> bool {
 
 /// Fails with 42809 if the statement or a subcommand does not apply to this kind of relation, and with 42501 for a
 /// system catalog.
-fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
+fn check_relation_kind(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
     let name = &found.name;
     if found.is_builtin() {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
@@ -146,19 +146,19 @@ pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTab
         }
         found => found?,
     };
-    check_class(alter, &found)?;
+    check_relation_kind(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
-        Some(table) => run_on(place, pending, &table, alter.only, &alter.actions).await,
+        Some(table) => run_subcommands(place, pending, &table, alter.only, &alter.actions).await,
         None => alter
             .actions
             .iter()
-            .try_for_each(|action| change_other(pending, alter, &found, action))
+            .try_for_each(|action| alter_index_or_sequence(pending, alter, &found, action))
             .map(|()| Vec::new()),
     }
 }
 
 /// Runs an ALTER TABLE subcommand on an index or a sequence.
-fn change_other(
+fn alter_index_or_sequence(
     pending: &mut PendingDdl,
     alter: &AlterTable,
     found: &Securable,
@@ -189,7 +189,7 @@ fn change_other(
 }
 
 /// Runs subcommands on a table, and unless `only` on its descendants. Returns notices for the client.
-pub(crate) async fn run_on(
+pub(crate) async fn run_subcommands(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     table: &Table,
@@ -199,29 +199,29 @@ pub(crate) async fn run_on(
     let DdlScope { gateway, transaction, session_snapshot } = place;
     let altering = &AlterScope { gateway, transaction, session_snapshot, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
-    let (before, converted) = (Arc::clone(&pending.catalog), read_by_using(table, actions));
+    let (before, converted) = (Arc::clone(&pending.catalog), using_clause_columns(table, actions));
     let (mut passes, mut notices) = (BTreeMap::<AlterTablePass, VecDeque<AlterAction>>::new(), Vec::new());
     for action in actions {
-        passes.entry(AlterTablePass::of(action, table, &converted)).or_default().push_back(action.clone());
+        passes.entry(AlterTablePass::for_action(action, table, &converted)).or_default().push_back(action.clone());
     }
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         crate::partition::detach::check_alterable(&pending.catalog, &table, &action)?;
-        check_target(&pending.catalog, &table, &action)?;
+        reject_system_target(&pending.catalog, &table, &action)?;
         crate::partition::partition_constraint::check_alterable(&pending.catalog, &table, &action)?;
         if altering.only && matches!(action, AlterAction::RenameColumn { .. }) {
             inheritance::check_only(&pending.catalog, &table, &action)?;
         }
         inheritance::check(&pending.catalog, &table, &action)?;
         super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
-        if let Some(notice) = skipped_column(&table, &action)? {
+        if let Some(notice) = existing_column_notice(&table, &action)? {
             notices.push(notice);
             continue;
         }
         let not_valid = matches!(action, AlterAction::AddConstraint { not_valid: true, .. });
         for constraint in action.constraints().iter().filter(|_| pass <= AlterTablePass::AddConstraint) {
             let later = AlterAction::AddConstraint { constraint: constraint.clone(), not_valid };
-            passes.entry(AlterTablePass::of_constraint(constraint)).or_default().push_back(later);
+            passes.entry(AlterTablePass::for_constraint(constraint)).or_default().push_back(later);
         }
         if pass != AlterTablePass::AddConstraint {
             notices.extend(change_with_children(altering, pending, &table, &action).await?);
@@ -237,12 +237,12 @@ pub(crate) async fn run_on(
                 .await?;
         }
     }
-    hide_missing_values(place, pending, &before, table, only, actions);
+    clear_has_missing(place, pending, &before, table, only, actions);
     Ok(notices)
 }
 
 /// Ends `atthasmissing` in the tables that PostgreSQL rewrites for these subcommands, which found the catalog `before`.
-fn hide_missing_values(
+fn clear_has_missing(
     place: DdlScope<'_>,
     pending: &mut PendingDdl,
     before: &CatalogSnapshot,
@@ -268,7 +268,7 @@ fn hide_missing_values(
 }
 
 /// Fails with 0A000 for a subcommand that names a system column or an internal trigger.
-fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
+fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     let (verb, name) = match action {
         AlterAction::DropColumn { name, .. } => ("drop", name),
         AlterAction::AlterColumn(name, _) => ("alter", name),
@@ -290,7 +290,7 @@ fn check_target(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) 
 }
 
 /// If ADD COLUMN names an existing column, returns the notice for IF NOT EXISTS, or fails with 42701 without it.
-fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
+fn existing_column_notice(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlError>> {
     let AlterAction::AddColumn { column, if_not_exists, .. } = action else { return Ok(None) };
     let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
     match (table.visible().any(|(_, candidate)| candidate.name == column.name), if_not_exists) {
@@ -328,7 +328,7 @@ async fn change_with_children(
             transaction: altering.transaction,
             session_snapshot: altering.session_snapshot,
         };
-        crate::partition::partition_index::extend(place, pending, table, altering.only).await?;
+        crate::partition::partition_index::propagate_new_indexes(place, pending, table, altering.only).await?;
     }
     let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
     let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
@@ -371,7 +371,7 @@ fn without_superseded(
 }
 
 /// Returns the positions of the columns that the USING clauses of ALTER COLUMN TYPE read.
-fn read_by_using(table: &Table, actions: &[AlterAction]) -> Vec<usize> {
+fn using_clause_columns(table: &Table, actions: &[AlterAction]) -> Vec<usize> {
     let read = |action: &AlterAction| match action {
         AlterAction::AlterColumn(_, ColumnAction::SetType { using: Some(using), .. }) => table.read_by(&using.text),
         _ => Vec::new(),

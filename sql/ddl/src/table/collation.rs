@@ -19,20 +19,20 @@ use pg::{
 use table::expression::Expression;
 
 /// Returns an analyser catalog with all types and collations.
-fn names(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
+fn collation_catalog(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
     catalog.callable(iter::empty()).names()
 }
 
 /// Returns the collation of a column with this type and COLLATE clause, or `None` if the type has no collations. Fails
 /// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
-fn resolve(
+fn resolve_collation(
     catalog: &CatalogSnapshot,
     column_type: ColumnType,
     clause: Option<&RelationName>,
 ) -> SqlResult<Option<Collation>> {
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
     let schemas = catalog.searched().lookup_order();
-    Ok(names(catalog)?.collation_for_column(column_type.pg_type.oid(), parts.as_deref(), &schemas)?)
+    Ok(collation_catalog(catalog)?.collation_for_column(column_type.pg_type.oid(), parts.as_deref(), &schemas)?)
 }
 
 /// Sets the collation of the column at position `at`, from its type and its COLLATE clause. Fails with 42704 for an
@@ -46,9 +46,9 @@ pub fn set(
     let (id, column_type) = (table.columns[at].id, table.columns[at].column_type);
     let is_built_in = object_of(column_type.pg_type.oid()).is_none();
     let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation().collator.is_none();
-    let found = if is_bytewise { None } else { resolve(catalog, column_type, clause)? };
+    let found = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
     let is_implied = |collation: &Collation| {
-        let of_type = resolve(catalog, column_type, None).ok().flatten();
+        let of_type = resolve_collation(catalog, column_type, None).ok().flatten();
         of_type == Some(*collation) && (is_built_in || collation.oid == DEFAULT)
     };
     table.annotate(
@@ -70,8 +70,9 @@ pub fn check_same(
     clauses: [Option<&RelationName>; 2],
     description: &str,
 ) -> SqlResult<()> {
-    let oid =
-        |clause| resolve(catalog, column_type, clause).map(|found| found.map_or(DEFAULT, |collation| collation.oid));
+    let oid = |clause| {
+        resolve_collation(catalog, column_type, clause).map(|found| found.map_or(DEFAULT, |collation| collation.oid))
+    };
     if clauses == [None, None] || oid(clauses[0])? == oid(clauses[1])? {
         return Ok(());
     }
@@ -108,7 +109,7 @@ pub fn of_result(
 ) -> SqlResult<Vec<Option<RelationName>>> {
     let declared =
         Vec::from_iter(types.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
-    let (parsed, names) = (crate::object::parsed(query)?, analyzer_catalog::of(query, catalog)?);
+    let (parsed, names) = (crate::object::parse_statement(query)?, analyzer_catalog::of(query, catalog)?);
     // Statements such as SHOW have a result, but are not queries.
     let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, session_snapshot) else {
         return Ok(Vec::new());
@@ -158,7 +159,7 @@ struct ColumnCollations {
 }
 
 /// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
-fn check_class(class: Option<&str>) -> SqlResult<()> {
+fn check_operator_class(class: Option<&str>) -> SqlResult<()> {
     let Some(class) = class.filter(|class| class.ends_with("_pattern_ops")) else { return Ok(()) };
     let message = format!("nondeterministic collations are not supported for operator class \"{class}\"");
     Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
@@ -172,7 +173,7 @@ fn check_unique(column_type: ColumnType) -> SqlResult<()> {
 
 impl ColumnCollations {
     /// Returns true if the column at position `at` can have equal values with different texts.
-    fn merges_texts(&self, table: &TableDescriptor, at: usize) -> bool {
+    fn is_nondeterministic(&self, table: &TableDescriptor, at: usize) -> bool {
         let column = &table.columns[at];
         let collator = match table.declared_collation(column) {
             Some(oid) => self.names.collation(oid).and_then(|collation| collation.collator),
@@ -182,14 +183,14 @@ impl ColumnCollations {
     }
 
     fn check_indexes(&self, table: &TableDescriptor) -> SqlResult<()> {
-        let is_merging = |at: &usize| self.merges_texts(table, *at);
+        let is_merging = |at: &usize| self.is_nondeterministic(table, *at);
         let unique = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
         for at in unique.map(|key| key.at).chain(table.key.iter().copied()).filter(is_merging) {
             check_unique(table.columns[at].column_type)?;
         }
         for index in &table.indexes {
             let keys = index.columns.iter().zip(table.annotations(AnnotationKind::OperatorClasses, index.id));
-            keys.filter(|(key, _)| is_merging(&key.at)).try_for_each(|(_, class)| check_class(Some(class)))?;
+            keys.filter(|(key, _)| is_merging(&key.at)).try_for_each(|(_, class)| check_operator_class(Some(class)))?;
         }
         for index in &table.expression_indexes {
             for (key, clauses) in index.keys.iter().zip(index.clauses().keys) {
@@ -197,7 +198,7 @@ impl ColumnCollations {
                 if key.collator().is_none_or(|collator| collator.is_deterministic()) {
                     continue;
                 }
-                check_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
+                check_operator_class(clauses.class.as_ref().map(|class| class.name.as_str()))?;
                 if !matches!(index.entries, IndexEntryKind::None | IndexEntryKind::Values | IndexEntryKind::ClassTerms)
                 {
                     return Err(SqlError::unsupported("such an index on a key with a nondeterministic collation"));

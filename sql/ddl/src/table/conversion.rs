@@ -13,11 +13,11 @@ use crate::{PendingDdl, constraint::DdlTransaction};
 
 /// The tables whose descriptors have new column types while their rows are not converted yet, by table id.
 #[derive(Default)]
-pub struct Conversions(Mutex<BTreeMap<u32, Conversion>>);
+pub struct Conversions(Mutex<BTreeMap<u32, TableConversion>>);
 
-struct Conversion {
+struct TableConversion {
     /// The descriptor that fits the stored rows.
-    old: Table,
+    stored_descriptor: Table,
     /// The source of each changed column, by its position.
     sources: BTreeMap<usize, Source>,
     /// False if the stored rows are valid for all the new types.
@@ -26,14 +26,15 @@ struct Conversion {
 
 impl Conversions {
     /// Returns the descriptor of `table` that fits its stored rows.
-    pub(crate) fn original(&self, table: &Table) -> Table {
-        Arc::clone(self.0.lock().get(&table.id).map_or(table, |conversion| &conversion.old))
+    pub(crate) fn stored_descriptor(&self, table: &Table) -> Table {
+        Arc::clone(self.0.lock().get(&table.id).map_or(table, |conversion| &conversion.stored_descriptor))
     }
 
     /// Records that the column at position `at` changes its type. `table` is the descriptor before that.
     pub(crate) fn add(&self, table: &Table, at: usize, source: Source, needs_rewrite: bool) {
         let mut all = self.0.lock();
-        let first = || Conversion { old: Arc::clone(table), sources: BTreeMap::new(), needs_rewrite };
+        let first =
+            || TableConversion { stored_descriptor: Arc::clone(table), sources: BTreeMap::new(), needs_rewrite };
         let conversion = all.entry(table.id).or_insert_with(first);
         conversion.sources.insert(at, source);
         conversion.needs_rewrite |= needs_rewrite;
@@ -47,9 +48,9 @@ impl Conversions {
         transaction: &DdlTransaction<'_>,
     ) -> SqlResult<()> {
         let all = std::mem::take(&mut *self.0.lock());
-        for Conversion { old, sources, needs_rewrite } in all.into_values() {
+        for TableConversion { stored_descriptor: old, sources, needs_rewrite } in all.into_values() {
             let Some(now) = pending.catalog.by_id(old.id).filter(|_| needs_rewrite) else { continue };
-            let change = to_descriptor(TableDescriptor::clone(now), sources);
+            let change = plan_rewrite(TableDescriptor::clone(now), sources);
             rewrite(gateway, pending, &old, change, transaction).await?;
         }
         Ok(())
@@ -57,7 +58,7 @@ impl Conversions {
 }
 
 /// Describes the rewrite that takes the `changed` columns from their sources and validates the checks over them.
-fn to_descriptor(new: TableDescriptor, mut changed: BTreeMap<usize, Source>) -> Rewrite {
+fn plan_rewrite(new: TableDescriptor, mut changed: BTreeMap<usize, Source>) -> Rewrite {
     let is_affected = |text: &str| new.read_by(text).iter().any(|at| changed.contains_key(at));
     let affected = new.checks.iter().filter(|check| !check.not_valid && is_affected(&check.expr));
     let checks = affected.map(|check| Check::new(&new, check)).collect();

@@ -41,7 +41,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         let message = format!("{}, skipping", duplicate.message);
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
-    let mut design = describe(create, (schema, name.name.clone()), &pending.catalog)?;
+    let mut design = build_definition(create, (schema, name.name.clone()), &pending.catalog)?;
     design.table.family.on_commit = match create.on_commit {
         Some(_) if !design.table.is_temporary() => {
             return Err(SqlError::new(
@@ -58,7 +58,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
-    super::typed_table::annotate(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
+    super::typed_table::record_of_type(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
     for (at, definition) in create.columns.iter().enumerate() {
         column::annotate(&pending.catalog, &mut design.table, at, definition)?;
     }
@@ -69,9 +69,9 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }
-    let references = std::mem::take(&mut design.references);
+    let references = std::mem::take(&mut design.foreign_keys);
     let mut table = build_descriptor(gateway, pending, design, references.len()).await?;
-    add_references(&pending.catalog, &mut table, &references)?;
+    add_foreign_keys(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));
     Ok(None)
@@ -94,7 +94,7 @@ pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> 
 }
 
 /// Adds the foreign keys of a new table, numbering them after the highest id that the table and its parts use.
-fn add_references(
+fn add_foreign_keys(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
     references: &[ForeignKeyClause],
@@ -122,7 +122,7 @@ async fn build_descriptor(
     more: usize,
 ) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
-    let TableDefinition { mut table, draws, uniques, checks, .. } = design;
+    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, .. } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
@@ -218,17 +218,17 @@ pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<T
         return Err(SqlError::unsupported("CREATE TABLE … SPLIT with OF, LIKE, INHERITS or partitions"));
     }
     let name = (catalog.creation_schema(&create.name, create.temporary)?, create.name.name.clone());
-    describe(create, name, catalog).map(|design| design.table)
+    build_definition(create, name, catalog).map(|design| design.table)
 }
 
 /// A new table, and the sequences, indexes and constraints to create with it.
 struct TableDefinition {
     table: TableDescriptor,
     /// The columns whose default comes from a sequence, as (position, sequence).
-    draws: Vec<(usize, DefaultSequence)>,
+    sequence_defaults: Vec<(usize, DefaultSequence)>,
     uniques: Vec<UniqueClause>,
     checks: Vec<CheckClause>,
-    references: Vec<ForeignKeyClause>,
+    foreign_keys: Vec<ForeignKeyClause>,
 }
 
 /// Fails with 54011 for too many columns.
@@ -241,7 +241,7 @@ pub fn check_width(create: &CreateTable) -> SqlResult<()> {
     }
 }
 
-fn describe(
+fn build_definition(
     create: &CreateTable,
     (schema, name): (String, String),
     catalog: &CatalogSnapshot,
@@ -273,20 +273,20 @@ fn describe(
             Constraint::Exclusion(_) => {}
         }
     }
-    let mut uniques = without_repeats(&mut key, uniques);
+    let mut uniques = dedup_unique_clauses(&mut key, uniques);
     let of_rows = key.as_ref().filter(|key| key.deferral == Deferral::Never);
     let (hash_shards, hints) = of_rows.map(|key| (key.hash_shards, key.hints.clone())).unwrap_or_default();
     let included = Vec::from_iter(of_rows.iter().flat_map(|key| &key.included).map(|at| columns[*at].id));
-    let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
+    let (primary_key, key, beside) = choose_row_key(key, &name, &mut columns);
     uniques.splice(0..0, beside);
     let mut table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
     super::hint::of_primary_key(&mut table, &included, &hints);
-    Ok(TableDefinition { table, draws, uniques, checks, references })
+    Ok(TableDefinition { table, sequence_defaults: draws, uniques, checks, foreign_keys: references })
 }
 
 /// Removes each UNIQUE constraint that duplicates the primary key or an earlier UNIQUE. If the remaining constraint has
 /// no name, it takes the name of the removed one.
-fn without_repeats(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
+fn dedup_unique_clauses(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Vec<UniqueClause> {
     let mut distinct_clauses: Vec<UniqueClause> = Vec::new();
     for unique in clauses {
         if !unique.included.is_empty() {
@@ -356,7 +356,7 @@ pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<
 /// or deferrable. Makes the primary key's columns NOT NULL.
 ///
 /// Returns the key's name, its columns, and the unique index that enforces a deferrable primary key.
-fn keyed_by(
+fn choose_row_key(
     key: Option<Key>,
     table: &str,
     columns: &mut Vec<ColumnDescriptor>,

@@ -40,7 +40,7 @@ pub struct Definitions {
 /// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01 if the source relation is
 /// unknown, 42501 if the user may not SELECT from it, and 42809 if it is a sequence or an index.
 pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &RelationName) -> SqlResult<Definitions> {
-    if let Some(columns) = of_composite_type(catalog, &like.table)? {
+    if let Some(columns) = composite_attributes(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
     }
     let found = catalog.securable_relation(&like.table.pair())?;
@@ -65,13 +65,13 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     };
     let column = |(at, column): (usize, &ColumnDescriptor)| ColumnDefinition {
         collation: view.collations.get(at).copied().flatten().map(|oid| collation::name_of(catalog, oid)),
-        ..name_and_type(column)
+        ..bare_column_definition(column)
     };
     Ok(Definitions { columns: view.columns.iter().enumerate().map(column).collect(), ..Definitions::default() })
 }
 
 /// Returns the attributes of the composite type that `name` resolves to, if it does. Fails with 42501 without USAGE.
-fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Option<Vec<ColumnDefinition>>> {
+fn composite_attributes(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Option<Vec<ColumnDefinition>>> {
     let searched = catalog.searched();
     let schemas = name
         .schema
@@ -86,7 +86,7 @@ fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResul
         let column = |(name, oid, type_mod): (String, u32, i32)| {
             let pg_type =
                 PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type of column \"{name}\"")))?;
-            Ok(name_and_type(&ColumnDescriptor::new(0, name, ColumnType { pg_type, type_mod })))
+            Ok(bare_column_definition(&ColumnDescriptor::new(0, name, ColumnType { pg_type, type_mod })))
         };
         return attributes.into_iter().map(column).collect::<SqlResult<Vec<_>>>().map(Some);
     }
@@ -110,13 +110,13 @@ pub fn of_table(
         all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit }));
     }
     if like.indexes {
-        all.constraints.extend(keys(table).map(Constraint::Key));
+        all.constraints.extend(key_constraint_clauses(table).map(Constraint::Key));
         all.indexes = indexes(table, new)?;
         name_by_original_columns(catalog, table, new, &mut all);
     }
     if like.statistics && !new.schema.as_ref().is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
     {
-        all.statistics = statistics(catalog, table, new, like.comments)?;
+        all.statistics = copy_statistics_statements(catalog, table, new, like.comments)?;
     }
     if like.comments {
         let oid = oids::of(table.id);
@@ -199,7 +199,7 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
 
 /// Returns the statements that copy the statistics objects of `table` to the table `new`, and with
 /// `has_comments` their comments.
-fn statistics(
+fn copy_statistics_statements(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     new: &RelationName,
@@ -240,7 +240,7 @@ pub fn inheritance(is_partition: bool) -> LikeClause {
     }
 }
 
-fn name_and_type(column: &ColumnDescriptor) -> ColumnDefinition {
+fn bare_column_definition(column: &ColumnDescriptor) -> ColumnDefinition {
     ColumnDefinition {
         name: column.name.clone(),
         type_name: Some(type_name::of(column.column_type)),
@@ -262,12 +262,16 @@ pub fn column(
         storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
         compression: annotation(AnnotationKind::Compression, like.compression),
         not_null: !column.nullable,
-        value: value(catalog, column, like)?,
-        ..name_and_type(column)
+        value: copied_column_value(catalog, column, like)?,
+        ..bare_column_definition(column)
     })
 }
 
-fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &LikeClause) -> SqlResult<Option<ColumnValue>> {
+fn copied_column_value(
+    catalog: &CatalogSnapshot,
+    column: &ColumnDescriptor,
+    like: &LikeClause,
+) -> SqlResult<Option<ColumnValue>> {
     if let Some(expr) = &column.generated {
         return Ok(like.generated.then(|| ColumnValue::Generated(copied(expr))));
     }
@@ -295,12 +299,12 @@ fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &LikeClause
     Ok(default.filter(|_| like.defaults).map(|text| Expression::parse(&text).map(ColumnValue::Default)).transpose()?)
 }
 
-fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a usize>) -> Vec<String> {
+fn column_names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a usize>) -> Vec<String> {
     positions.into_iter().map(|at| table.columns[*at].name.clone()).collect()
 }
 
 /// Returns a table's PRIMARY KEY and UNIQUE constraints as clauses of a CREATE TABLE, without their names.
-pub(crate) fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
+pub(crate) fn key_constraint_clauses(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
     let parameters = move |oid: u32| -> Vec<(String, Option<String>)> {
         let all = functions::index_parameters(table, oid);
         let pairs = all.iter().filter_map(|pair| pair.split_once('='));
@@ -308,15 +312,15 @@ pub(crate) fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
     };
     let primary = table.primary_key.iter().map(move |_| KeyClause {
         primary: true,
-        columns: names(table, &table.key),
-        included: names(table, &table.key_included()),
+        columns: column_names(table, &table.key),
+        included: column_names(table, &table.key_included()),
         parameters: parameters(oids::primary_index(table)),
         ..KeyClause::default()
     });
     primary.chain(table.indexes.iter().filter(|index| index.constraint).map(move |index| KeyClause {
         primary: index.primary,
-        columns: names(table, index.columns.iter().map(|column| &column.at)),
-        included: names(table, &index.included),
+        columns: column_names(table, index.columns.iter().map(|column| &column.at)),
+        included: column_names(table, &index.included),
         nulls_not_distinct: !index.nulls_distinct,
         deferral: index.deferral,
         parameters: parameters(oids::of(index.id)),
@@ -330,13 +334,13 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
         let parent = catalog.by_id(key.parent)?;
         Some(Constraint::ForeignKey(ForeignKeyClause {
             name: Some(key.name.clone()),
-            columns: names(table, &key.columns),
+            columns: column_names(table, &key.columns),
             parent: RelationName::qualified(&parent.schema, &parent.name),
-            referenced: names(parent, &key.referenced),
+            referenced: column_names(parent, &key.referenced),
             match_full: key.match_full,
             on_update: key.on_update,
             on_delete: key.on_delete,
-            set_on_delete: names(table, key.set_on_delete.iter().filter_map(|place| key.columns.get(*place))),
+            set_on_delete: column_names(table, key.set_on_delete.iter().filter_map(|place| key.columns.get(*place))),
             deferral: key.deferral,
         }))
     };

@@ -15,7 +15,7 @@ use super::storage_parameters::{self, BTREE, COLUMN, Definitions, TABLE};
 /// The highest value of ALTER COLUMN … SET STATISTICS. Larger values are lowered to it.
 const MAX_TARGET: i32 = 10_000;
 
-fn invalid(message: String) -> SqlError {
+fn invalid_parameter_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -41,13 +41,13 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
     storage_parameters::check(&of_toast, &toast_parameters)?;
     // As in PostgreSQL, a table without a TOAST table forgets these parameters.
     if !of_toast.is_empty() && catalog::toast::ToastTable::of(table).is_some() {
-        update_list(table, AnnotationKind::ToastParameters, WHOLE, &of_toast, TABLE)?;
+        update_parameter_list(table, AnnotationKind::ToastParameters, WHOLE, &of_toast, TABLE)?;
     }
-    update_list(table, AnnotationKind::Parameters, part, &hints, if part == WHOLE { TABLE } else { BTREE })
+    update_parameter_list(table, AnnotationKind::Parameters, part, &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
 /// Applies SET and RESET to the parameters in an annotation.
-fn update_list(
+fn update_parameter_list(
     table: &mut TableDescriptor,
     topic: AnnotationKind,
     part: u32,
@@ -85,11 +85,11 @@ pub fn hash_shards(parameters: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> 
     let value = match &shards[..] {
         [] => return Ok((0, others)),
         [(_, value)] => value.as_deref().unwrap_or_default(),
-        _ => return Err(invalid(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
+        _ => return Err(invalid_parameter_error(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
     };
     match value.parse() {
         Ok(count @ 2..=MAX_HASH_SHARDS) => Ok((count, others)),
-        _ => Err(invalid(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
+        _ => Err(invalid_parameter_error(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
             .with_detail(format!("Valid values are between \"2\" and \"{MAX_HASH_SHARDS}\"."))),
     }
 }
@@ -207,18 +207,20 @@ pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResul
     for (at, (name, value)) in key.class_parameters.iter().enumerate() {
         let (value, step) = (value.as_deref().unwrap_or_default(), if class == "gist_ltree_ops" { 4 } else { 1 });
         return Err(match (method, value.parse::<u32>()) {
-            ("btree", _) => invalid(format!("operator class {class} has no options")),
+            ("btree", _) => invalid_parameter_error(format!("operator class {class} has no options")),
             _ if key.class_parameters[..at].iter().any(|(earlier, _)| earlier == name) => {
-                invalid(format!("parameter \"{name}\" specified more than once"))
+                invalid_parameter_error(format!("parameter \"{name}\" specified more than once"))
             }
             _ if method != "gist" => continue,
-            _ if name != "siglen" => invalid(format!("unrecognized parameter \"{name}\"")),
-            (_, Err(_)) => invalid(format!("invalid value for integer option \"{name}\": {value}")),
+            _ if name != "siglen" => invalid_parameter_error(format!("unrecognized parameter \"{name}\"")),
+            (_, Err(_)) => invalid_parameter_error(format!("invalid value for integer option \"{name}\": {value}")),
             (_, Ok(length)) if !(step..=MAX_SIGNATURE).contains(&length) => {
-                invalid(format!("value {value} out of bounds for option \"{name}\""))
+                invalid_parameter_error(format!("value {value} out of bounds for option \"{name}\""))
                     .with_detail(format!("Valid values are between \"{step}\" and \"{MAX_SIGNATURE}\"."))
             }
-            (_, Ok(length)) if length % step != 0 => invalid(format!("siglen value must be a multiple of {step}")),
+            (_, Ok(length)) if length % step != 0 => {
+                invalid_parameter_error(format!("siglen value must be a multiple of {step}"))
+            }
             _ => continue,
         });
     }
@@ -244,7 +246,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
 
 /// Sets and resets storage parameters of an index that keeps them in its definition. Fails with 0A000 for a vector
 /// index, whose parameters shape its graphs.
-fn set_in_definition(index: &mut ExpressionIndex, parameters: &[Parameter]) -> SqlResult<()> {
+fn set_index_parameters(index: &mut ExpressionIndex, parameters: &[Parameter]) -> SqlResult<()> {
     let Some(known_parameters) = storage_parameters::of_method(index.method()) else {
         let hint = "Drop the index, and create it again.";
         return Err(SqlError::unsupported("changing the options of a vector index").with_hint(hint));
@@ -276,15 +278,15 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
             return set_parameters(table, index.id, requested);
         }
         Hint::Parameters(requested) if table.primary_key.as_deref() == Some(relation) => {
-            return update_list(table, AnnotationKind::KeyParameters, WHOLE, requested, BTREE);
+            return update_parameter_list(table, AnnotationKind::KeyParameters, WHOLE, requested, BTREE);
         }
         Hint::Parameters(requested)
             if let Some(at) = table.expression_indexes.iter().position(|candidate| candidate.name == relation) =>
         {
-            return set_in_definition(&mut table.expression_indexes[at], requested);
+            return set_index_parameters(&mut table.expression_indexes[at], requested);
         }
         Hint::Statistics(_, target) | Hint::IndexStatistics(_, target) if *target < -1 => {
-            return Err(invalid(format!("statistics target {target} is too low")));
+            return Err(invalid_parameter_error(format!("statistics target {target} is too low")));
         }
         Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
         _ if relation != table.name => return Ok(()),
@@ -294,7 +296,8 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Storage(name, storage) => {
             let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
             let storage_mode = letters.into_iter().find(|(candidate, _)| candidate == storage);
-            let (_, letter) = storage_mode.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
+            let (_, letter) =
+                storage_mode.ok_or_else(|| invalid_parameter_error(format!("invalid storage type \"{storage}\"")))?;
             (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
         }
         Hint::Cluster(name) => {
@@ -312,7 +315,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         }
         Hint::ColumnParameters(name, requested) => {
             let column_id = column(name)?;
-            return update_list(table, AnnotationKind::ColumnParameters, column_id, requested, COLUMN);
+            return update_parameter_list(table, AnnotationKind::ColumnParameters, column_id, requested, COLUMN);
         }
         Hint::Nothing | Hint::Parameters(_) => return Ok(()),
     };

@@ -81,7 +81,7 @@ pub async fn run(
                 Some((query, columns)) => {
                     let columns = Vec::from_iter(columns.iter().map(|name| quoted(name)));
                     let columns = if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) };
-                    keep(gateway, pending, &table, &format!("{columns} AS {query}"), session_snapshot).await
+                    store_query(gateway, pending, &table, &format!("{columns} AS {query}"), session_snapshot).await
                 }
                 None => Ok(Vec::new()),
             }
@@ -91,7 +91,7 @@ pub async fn run(
 
 /// Stores a materialized view's query as a hidden view. `query` is the rest of the statement after the view's name, in
 /// the form `(columns) AS …`.
-async fn keep(
+async fn store_query(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     table: &Table,

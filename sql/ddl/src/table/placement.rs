@@ -21,7 +21,7 @@ use crate::PendingDdl;
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
 pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl, database: u32) -> SqlResult<()> {
     let is_new_default = before.roles().placement != pending.catalog.roles().placement;
-    let changed = pending.tables_since(before).filter(|table| is_placed_anew(before, table));
+    let changed = pending.tables_since(before).filter(|table| has_placement_changed(before, table));
     let below = changed.flat_map(|table| pending.catalog.descendants(table.id));
     let changed = Vec::from_iter(below.filter(|table| table.has_placement()));
     if changed.is_empty() && !is_new_default {
@@ -52,7 +52,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     let stays = |store: &Store| !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed);
     let stores = Vec::from_iter(stores.filter(stays));
     let Some((subject, reason)) =
-        policies.iter().find_map(|(name, old, new)| Some((name, new_obstacle(old, new, &stores)?)))
+        policies.iter().find_map(|(name, old, new)| Some((name, new_unsatisfiable_reason(old, new, &stores)?)))
     else {
         return Ok(());
     };
@@ -61,14 +61,14 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
 }
 
 /// Returns whether the table is new, or its placement parameters or parents have changed.
-fn is_placed_anew(before: &CatalogSnapshot, table: &Table) -> bool {
+fn has_placement_changed(before: &CatalogSnapshot, table: &Table) -> bool {
     before.by_id(table.id).is_none_or(|old| {
         old.family.parents != table.family.parents || !old.placement_parameters().eq(table.placement_parameters())
     })
 }
 
 /// Returns why the stores cannot satisfy the changed policy, or `None` if they can.
-fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) -> Option<String> {
+fn new_unsatisfiable_reason(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) -> Option<String> {
     fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
         if old == new { T::default() } else { new.clone() }
     }

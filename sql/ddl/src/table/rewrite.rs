@@ -80,7 +80,7 @@ pub struct Rewrite {
 
 impl Rewrite {
     /// Returns each function that converts a column of `old`, with the oid of that column's type.
-    fn mappings(&self, old: &TableDescriptor) -> Vec<(u32, Mapping)> {
+    fn column_converters(&self, old: &TableDescriptor) -> Vec<(u32, Mapping)> {
         let mapping = |source: &Source| match source {
             Source::Mapped(at, map) => Some((old.columns[*at].column_type.pg_type.oid(), Arc::clone(map))),
             _ => None,
@@ -97,7 +97,7 @@ impl Rewrite {
 
 /// Converts the value that the column `old` has in rows that were stored before it was added. Returns it in the stored
 /// form of the column `new`.
-pub(crate) fn missing_value(
+pub(crate) fn convert_missing_value(
     old: &ColumnDescriptor,
     new: &ColumnDescriptor,
     source: &Source,
@@ -149,7 +149,7 @@ pub async fn rewrite(
     for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
         rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }
-    let mappings = rewrite.mappings(old);
+    let mappings = rewrite.column_converters(old);
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier = RowCopier::new(
         gateway,
@@ -160,7 +160,7 @@ pub async fn rewrite(
         transaction.evaluator,
     );
     let copied = async {
-        copier.copy(&reader).await?;
+        copier.copy_snapshot(&reader).await?;
         gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
         table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {
@@ -194,7 +194,7 @@ pub(crate) struct RowCopier<'a> {
     gateway: &'a Gateway,
     backend: &'a Backend,
     old: &'a TableDescriptor,
-    from: TableCodec,
+    source_codec: TableCodec,
     target: Target,
     sources: Vec<Source>,
     settings: FormatSettings,
@@ -222,7 +222,7 @@ impl<'a> RowCopier<'a> {
             gateway,
             backend,
             old,
-            from,
+            source_codec: from,
             target,
             sources,
             settings,
@@ -233,7 +233,7 @@ impl<'a> RowCopier<'a> {
     }
 
     /// Copies all rows of a snapshot.
-    pub(crate) async fn copy(&mut self, reader: &Txn) -> SqlResult<()> {
+    pub(crate) async fn copy_snapshot(&mut self, reader: &Txn) -> SqlResult<()> {
         let client = self.gateway.client();
         let mut writer = self.writer(Xmin::of_writer(reader));
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
@@ -264,7 +264,7 @@ impl<'a> RowCopier<'a> {
             self.register_for_cleanup().await?;
         }
         for (key, value) in rows {
-            let new_row = self.converted(key, value).await?;
+            let new_row = self.convert_row(key, value).await?;
             if self.keeps_xmin {
                 writer.set_xmin(Xmin::of_row(value)?);
             }
@@ -284,7 +284,7 @@ impl<'a> RowCopier<'a> {
     ) -> SqlResult<usize> {
         let mut within = Vec::new();
         for (key, value) in rows {
-            let new_row = self.converted(key, value).await?;
+            let new_row = self.convert_row(key, value).await?;
             if partition.is_within_bound(&new_row, &self.evaluator)? {
                 within.push((key.clone(), value.clone()));
             }
@@ -343,37 +343,37 @@ impl<'a> RowCopier<'a> {
                     row: self.target.codec.decode(key, &value)?,
                 });
             }
-            self.target.delete(&txn, &deleted_keys, self.options(ConflictCheck::AtCommit)).await?;
+            self.target.delete(&txn, &deleted_keys, self.write_options(ConflictCheck::AtCommit)).await?;
             commit(&txn).await?;
         }
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let mut rows = Vec::new();
             for (key, value) in keys.iter().zip(now.get_many(keys).await?) {
                 if let Some(value) = value {
-                    rows.push(self.converted(key, &value).await?);
+                    rows.push(self.convert_row(key, &value).await?);
                 }
             }
             let txn = client.begin().await?;
-            self.target.insert(&txn, &rows, self.options(ConflictCheck::Read)).await.map_err(not_created)?;
+            self.target.insert(&txn, &rows, self.write_options(ConflictCheck::Read)).await.map_err(not_created)?;
             commit(&txn).await?;
         }
         *copied = now;
         Ok(keys.len())
     }
 
-    fn options<'b>(&'b self, conflict_check: ConflictCheck<'b>) -> WriteOptions<'b> {
+    fn write_options<'b>(&'b self, conflict_check: ConflictCheck<'b>) -> WriteOptions<'b> {
         WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
     /// Returns a row's key in the rewritten table, given its key in the old table. The new key must be computable from
     /// the old key's columns alone.
     fn new_key(&self, old_key: &[u8]) -> SqlResult<Bytes> {
-        let row = self.from.decode_key(old_key)?;
-        let values = self.target.table.key.iter().map(|at| self.computed(&self.sources[*at], &row));
+        let row = self.source_codec.decode_key(old_key)?;
+        let values = self.target.table.key.iter().map(|at| self.compute_value(&self.sources[*at], &row));
         self.target.codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
     }
 
-    fn computed(&self, source: &Source, row: &[Datum]) -> SqlResult<Datum> {
+    fn compute_value(&self, source: &Source, row: &[Datum]) -> SqlResult<Datum> {
         match source {
             Source::Column(at) => Ok(row[*at].clone()),
             Source::Mapped(at, map) => map(&row[*at]),
@@ -383,15 +383,15 @@ impl<'a> RowCopier<'a> {
     }
 
     /// Decodes a stored row and converts it to the new form.
-    async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
-        let (row, mut new_row) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+    async fn convert_row(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
+        let (row, mut new_row) = (self.source_codec.decode(key, value)?, Vec::with_capacity(self.sources.len()));
         for (at, source) in self.sources.iter().enumerate() {
             new_row.push(match source {
                 Source::Drawn(sequence) => {
-                    next_of(self.gateway.client(), sequence, &mut self.sequence_values[at]).await?
+                    next_sequence_value(self.gateway.client(), sequence, &mut self.sequence_values[at]).await?
                 }
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
-                source => self.computed(source, &row)?,
+                source => self.compute_value(source, &row)?,
             });
         }
         Ok(new_row)
@@ -409,7 +409,7 @@ async fn commit(txn: &Txn) -> SqlResult<()> {
     })
 }
 
-async fn next_of(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
+async fn next_sequence_value(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
     if drawn.is_empty() {
         *drawn = store::reserve(client, sequence, DRAWN).await?.values().collect();
         drawn.reverse();

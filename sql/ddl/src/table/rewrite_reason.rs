@@ -29,7 +29,7 @@ pub fn of(
     let reason = |action: &AlterAction| match action {
         AlterAction::Hint(Hint::Unlogged(unlogged)) if *unlogged == table.is_publishable() => PERSISTENCE,
         AlterAction::AddColumn { column, .. }
-            if table.position(&column.name).is_none() && is_computed(catalog, column, session_snapshot) =>
+            if table.position(&column.name).is_none() && needs_per_row_value(catalog, column, session_snapshot) =>
         {
             DEFAULT_VALUE
         }
@@ -47,11 +47,15 @@ pub fn of(
 }
 
 /// Returns true if the value of a new column must be computed or checked for each row.
-fn is_computed(catalog: &CatalogSnapshot, column: &ColumnDefinition, session_snapshot: &SessionSnapshot) -> bool {
+fn needs_per_row_value(
+    catalog: &CatalogSnapshot,
+    column: &ColumnDefinition,
+    session_snapshot: &SessionSnapshot,
+) -> bool {
     let column_type = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
     let is_volatile = |expression: &str| {
         let query = format!("SELECT {expression}");
-        let (parsed, names) = (object::parsed(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
+        let (parsed, names) = (object::parse_statement(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
         let statement = pg::Statement::new(&parsed, names, &[], false, session_snapshot).ok()?;
         statement.recall_functions();
         let of_defaults = pg::tree::default_argument_volatility(&statement.query().targets.first()?.expr);
@@ -80,11 +84,11 @@ fn converts_values(catalog: &CatalogSnapshot, table: &Table, name: &str, change:
     let is_plain = using.as_ref().is_none_or(
         |using| matches!(&using.form, ExpressionForm::Column(column_name) | ExpressionForm::ColumnCast(column_name) if column_name == name),
     );
-    !is_plain || !keeps_bytes(table.columns[at].column_type, to, is_utc)
+    !is_plain || !is_binary_compatible(table.columns[at].column_type, to, is_utc)
 }
 
 /// Returns true if every value of the type `from` is a value of the type `to` in PostgreSQL's stored form.
-pub(crate) fn keeps_bytes(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
+pub(crate) fn is_binary_compatible(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
     const MAX_PRECISION: i32 = 6;
     let ((old, old_mod), new, new_mod) =
         (pg::types::below_domains(from.pg_type.oid(), from.type_mod), to.pg_type.oid(), to.type_mod);

@@ -79,6 +79,6 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             parts.push(id);
         }
     }
-    parts.into_iter().for_each(|id| pending.expect(id));
+    parts.into_iter().for_each(|id| pending.record_base_descriptor(id));
     Ok(())
 }

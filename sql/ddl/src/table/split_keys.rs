@@ -30,7 +30,7 @@ pub struct Keys {
 struct SplitIndex {
     /// The index's key columns. For an expression index, each column's name is the text of its expression.
     columns: Vec<ColumnDescriptor>,
-    encoding: Encoding,
+    encoding: KeyEncoding,
     /// The index's key range. SPLIT INTO also splits at both of its ends, so that the regions hold only this index.
     range: KeyRange,
     /// The first key of each hash shard; empty without shards.
@@ -42,17 +42,17 @@ fn shard_starts(form: &KeyForm) -> Vec<Bytes> {
     shards.into_iter().filter(|_| form.shards().is_sharded()).map(|shard| shard.start).collect()
 }
 
-enum Encoding {
+enum KeyEncoding {
     Rows(TableCodec),
     Entries(IndexCodec),
 }
 
 impl SplitIndex {
     /// Looks up the table's secondary index `name`. If there is none, returns the primary key.
-    fn of(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
+    fn resolve(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
         let secondary = |columns, codec: IndexCodec| {
             let (range, shard_starts) = (codec.form().range(), shard_starts(codec.form()));
-            codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: Encoding::Entries(codec) })
+            codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: KeyEncoding::Entries(codec) })
         };
         if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
             let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
@@ -71,22 +71,22 @@ impl SplitIndex {
             return secondary(columns.collect(), codec);
         }
         if table.primary_key.is_none() {
-            return Err(invalid(format!("table \"{}\" has no primary key to split by", table.name))
+            return Err(invalid_parameter_error(format!("table \"{}\" has no primary key to split by", table.name))
                 .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
         }
         Ok(SplitIndex {
             columns: table.key.iter().map(|at| table.columns[*at].clone()).collect(),
-            encoding: Encoding::Rows(TableCodec::new(table)),
+            encoding: KeyEncoding::Rows(TableCodec::new(table)),
             range: keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id),
             shard_starts: shard_starts(&KeyForm::primary(table)),
         })
     }
 
     /// Returns the key prefix for these values of the leading columns.
-    fn key_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
+    fn key_prefix(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
         match &self.encoding {
-            Encoding::Rows(codec) => codec.key_of(&values),
-            Encoding::Entries(codec) => codec.prefix_of(values),
+            KeyEncoding::Rows(codec) => codec.key_of(&values),
+            KeyEncoding::Entries(codec) => codec.prefix_of(values),
         }
     }
 }
@@ -94,18 +94,18 @@ impl SplitIndex {
 /// Returns the split keys of a clause for the table's `index`, or for its primary key. Fails with 22023 for an
 /// impossible split, 22004 for NULL, 42804 or similar for a value of another type, and 0A000 for an unordered index.
 pub fn keys(table: &TableDescriptor, index: Option<&str>, borders: &SplitPoints, env: &Env<'_>) -> SqlResult<Keys> {
-    let index = SplitIndex::of(table, index)?;
+    let index = SplitIndex::resolve(table, index)?;
     match borders {
-        SplitPoints::Values(rows) => at_values(&index, rows, env),
-        SplitPoints::Into { regions, between } => into_regions(&index, *regions, between.as_deref(), env),
+        SplitPoints::Values(rows) => keys_at_values(&index, rows, env),
+        SplitPoints::Into { regions, between } => evenly_spaced_keys(&index, *regions, between.as_deref(), env),
     }
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
+fn invalid_parameter_error(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
+fn eval_split_value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
     let compiled = Compiler::new(StatementInputs::default()).assigned(expr, column.column_type, &column.name);
     let scalar = compiled.map_err(|refusal| refusal.into_error(format_args!("the border {expr}")))?;
     match scalar.eval(env)? {
@@ -117,9 +117,13 @@ fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Dat
     }
 }
 
-fn at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
+fn keys_at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
     if rows.len() >= REGIONS_AT_MOST {
-        return Err(invalid(format!("{} borders, at most {} at a time", rows.len(), REGIONS_AT_MOST - 1)));
+        return Err(invalid_parameter_error(format!(
+            "{} borders, at most {} at a time",
+            rows.len(),
+            REGIONS_AT_MOST - 1
+        )));
     }
     let columns = &index.columns;
     let key = |row: &Vec<Expr>| {
@@ -127,22 +131,29 @@ fn at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult
             let (values, columns) = (row.len(), columns.len());
             return Err(SqlError::syntax(format!("a border of {values} values for a key of {columns} columns")));
         }
-        let values = row.iter().zip(columns).map(|(expr, column)| value(expr, column, env));
-        index.key_of(values.collect::<SqlResult<_>>()?)
+        let values = row.iter().zip(columns).map(|(expr, column)| eval_split_value(expr, column, env));
+        index.key_prefix(values.collect::<SqlResult<_>>()?)
     };
     Ok(Keys { keys: rows.iter().map(key).collect::<SqlResult<_>>()?, remark: None })
 }
 
-fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>, env: &Env<'_>) -> SqlResult<Keys> {
+fn evenly_spaced_keys(
+    index: &SplitIndex,
+    regions: u64,
+    between: Option<&(Expr, Expr)>,
+    env: &Env<'_>,
+) -> SqlResult<Keys> {
     let count = usize::try_from(regions).unwrap_or(usize::MAX);
     if !(1..=REGIONS_AT_MOST).contains(&count) {
-        return Err(invalid(format!("{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time")));
+        return Err(invalid_parameter_error(format!(
+            "{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time"
+        )));
     }
     if let shards @ 1.. = index.shard_starts.len() {
         if between.is_some() || count > shards {
             let message =
                 format!("an index with {shards} hash shards is split into 1 to {shards} regions, without BETWEEN");
-            return Err(invalid(message));
+            return Err(invalid_parameter_error(message));
         }
         let inner = (1..count).map(|n| index.shard_starts[n * shards / count].clone());
         return Ok(Keys {
@@ -151,10 +162,10 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
         });
     }
     let first = &index.columns[0];
-    let spread = IntegerDomain::of(first)?;
+    let spread = SplittableType::from_column(first)?;
     let (low, high) = match between {
         Some((low, high)) => {
-            let number = |expr| value(expr, first, env).map(|datum| spread.number(&datum));
+            let number = |expr| eval_split_value(expr, first, env).map(|datum| spread.to_ordinal(&datum));
             (number(low)?, number(high)?)
         }
         None => spread.range(),
@@ -163,13 +174,16 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
     let values = high.checked_sub(low).map_or(0, |last| last.saturating_add(1));
     let regions = u128::from(regions);
     if values < regions {
-        return Err(invalid(format!("there are no {regions} values of \"{}\" between the two", first.name)));
+        return Err(invalid_parameter_error(format!(
+            "there are no {regions} values of \"{}\" between the two",
+            first.name
+        )));
     }
     let step = |n: u128| low + values / regions * n + values % regions * n / regions;
-    let inner = (1..regions).map(|n| index.key_of(vec![spread.datum(step(n))]));
+    let inner = (1..regions).map(|n| index.key_prefix(vec![spread.datum_from_ordinal(step(n))]));
     let mut keys = inner.collect::<SqlResult<Vec<_>>>()?;
     keys.extend([index.range.start.clone(), index.range.end.clone()]);
-    let remark = (between.is_none() && spread != IntegerDomain::Uuid).then_some(
+    let remark = (between.is_none() && spread != SplittableType::Uuid).then_some(
         "the regions share all values of the key's type: SPLIT INTO n BETWEEN low AND high spreads those that are used",
     );
     Ok(Keys { keys, remark })
@@ -177,20 +191,20 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
 
 /// The key types that SPLIT INTO can divide evenly. Their values map to unsigned numbers, the smallest to 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum IntegerDomain {
+enum SplittableType {
     Int2,
     Int4,
     Int8,
     Uuid,
 }
 
-impl IntegerDomain {
-    fn of(column: &ColumnDescriptor) -> SqlResult<IntegerDomain> {
+impl SplittableType {
+    fn from_column(column: &ColumnDescriptor) -> SqlResult<SplittableType> {
         Ok(match column.column_type.pg_type {
-            PgType::Int2 => IntegerDomain::Int2,
-            PgType::Int4 => IntegerDomain::Int4,
-            PgType::Int8 => IntegerDomain::Int8,
-            PgType::Uuid => IntegerDomain::Uuid,
+            PgType::Int2 => SplittableType::Int2,
+            PgType::Int4 => SplittableType::Int4,
+            PgType::Int8 => SplittableType::Int8,
+            PgType::Uuid => SplittableType::Uuid,
             _ => {
                 let message = format!("SPLIT INTO by column \"{}\", which is neither integer nor uuid,", column.name);
                 return Err(SqlError::unsupported(message).with_hint("SPLIT AT VALUES names the borders."));
@@ -201,14 +215,14 @@ impl IntegerDomain {
     /// Returns the smallest and largest value of the type, mapped to unsigned numbers: 0 and 65535 for `int2`.
     fn range(self) -> (u128, u128) {
         match self {
-            IntegerDomain::Int2 => (0, u16::MAX.into()),
-            IntegerDomain::Int4 => (0, u32::MAX.into()),
-            IntegerDomain::Int8 => (0, u64::MAX.into()),
-            IntegerDomain::Uuid => (0, u128::MAX),
+            SplittableType::Int2 => (0, u16::MAX.into()),
+            SplittableType::Int4 => (0, u32::MAX.into()),
+            SplittableType::Int8 => (0, u64::MAX.into()),
+            SplittableType::Uuid => (0, u128::MAX),
         }
     }
 
-    fn number(self, datum: &Datum) -> u128 {
+    fn to_ordinal(self, datum: &Datum) -> u128 {
         let shifted = |value: i64, least: i64| (i128::from(value) - i128::from(least)) as u128;
         match datum {
             Datum::Int2(v) => shifted((*v).into(), i16::MIN.into()),
@@ -219,13 +233,13 @@ impl IntegerDomain {
         }
     }
 
-    fn datum(self, number: u128) -> Datum {
+    fn datum_from_ordinal(self, number: u128) -> Datum {
         let back = |least: i64| (number as i128 + i128::from(least)) as i64;
         match self {
-            IntegerDomain::Int2 => Datum::Int2(back(i16::MIN.into()) as i16),
-            IntegerDomain::Int4 => Datum::Int4(back(i32::MIN.into()) as i32),
-            IntegerDomain::Int8 => Datum::Int8(back(i64::MIN)),
-            IntegerDomain::Uuid => Datum::Uuid(number.to_be_bytes()),
+            SplittableType::Int2 => Datum::Int2(back(i16::MIN.into()) as i16),
+            SplittableType::Int4 => Datum::Int4(back(i32::MIN.into()) as i32),
+            SplittableType::Int8 => Datum::Int8(back(i64::MIN)),
+            SplittableType::Uuid => Datum::Uuid(number.to_be_bytes()),
         }
     }
 }

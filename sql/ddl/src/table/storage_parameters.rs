@@ -74,7 +74,7 @@ pub fn of_method(method: &str) -> Option<Definitions> {
     })
 }
 
-fn invalid(message: String) -> SqlError {
+fn invalid_parameter_error(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -83,12 +83,12 @@ pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult
     for (at, (name, value)) in parameters.iter().enumerate() {
         let Some(value) = value else { continue };
         if let Some((prefix, _)) = name.split_once('.') {
-            return Err(invalid(format!("unrecognized parameter namespace \"{prefix}\"")));
+            return Err(invalid_parameter_error(format!("unrecognized parameter namespace \"{prefix}\"")));
         }
         let found = accepted.iter().find(|(candidate, _)| *candidate == name.as_str());
-        let (_, values) = found.ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
+        let (_, values) = found.ok_or_else(|| invalid_parameter_error(format!("unrecognized parameter \"{name}\"")))?;
         if parameters[..at].iter().any(|(earlier, _)| earlier == name) {
-            return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            return Err(invalid_parameter_error(format!("parameter \"{name}\" specified more than once")));
         }
         values.check(name, value)?;
     }
@@ -97,7 +97,8 @@ pub fn check(parameters: &[Parameter], accepted: &[(&str, Values)]) -> SqlResult
 
 impl Values {
     fn check(self, name: &str, value: &str) -> SqlResult<()> {
-        let malformed = |kind: &str| invalid(format!("invalid value for {kind} option \"{name}\": {value}"));
+        let malformed =
+            |kind: &str| invalid_parameter_error(format!("invalid value for {kind} option \"{name}\": {value}"));
         let number = value.trim().parse::<f64>().ok().filter(|number| number.is_finite());
         let is_boolean = || {
             let word = value.to_ascii_lowercase();
@@ -119,7 +120,7 @@ impl Values {
         if (least..=most).contains(&number) {
             return Ok(());
         }
-        Err(invalid(format!("value {value} out of bounds for option \"{name}\""))
+        Err(invalid_parameter_error(format!("value {value} out of bounds for option \"{name}\""))
             .with_detail(format!("Valid values are between \"{least:.places$}\" and \"{most:.places$}\".")))
     }
 }

@@ -31,7 +31,7 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
             }
         }
     }
-    let notices = followers(catalog, &mut tables, truncate.cascade)?;
+    let notices = add_referencing_tables(catalog, &mut tables, truncate.cascade)?;
     Ok((tables, notices))
 }
 
@@ -61,7 +61,11 @@ pub async fn truncate(
 }
 
 /// Adds the tables that reference the truncated ones, and returns a notice for each. Fails with 0A000 without CASCADE.
-fn followers(catalog: &CatalogSnapshot, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<Vec<SqlError>> {
+fn add_referencing_tables(
+    catalog: &CatalogSnapshot,
+    tables: &mut Vec<Table>,
+    cascade: bool,
+) -> SqlResult<Vec<SqlError>> {
     let mut notices = Vec::new();
     let mut listed_ids: BTreeSet<u32> = tables.iter().map(|table| table.id).collect();
     let mut at = 0;

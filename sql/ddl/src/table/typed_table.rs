@@ -23,18 +23,18 @@ use pg::{
 use super::alter_table;
 use crate::{PendingDdl, constraint::foreign_key, partition::DdlScope, type_name};
 
-fn wrong_kind<T>(message: impl Into<String>) -> SqlResult<T> {
+fn wrong_kind_error<T>(message: impl Into<String>) -> SqlResult<T> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
 
 /// Returns the oid of a type made by CREATE TYPE … AS. Fails with 42704 if it is unknown, and with 42809 for any other
 /// type.
-fn resolve(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
+fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
     let named_type = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
     let oid = type_name::resolve(&named_type, catalog)?.pg_type.oid();
     match object_of(oid).is_some() && pg::types::row(oid).is_some_and(|row| row.kind == b'c') {
         true => Ok(oid),
-        false => wrong_kind(format!("type {name} is not a composite type")),
+        false => wrong_kind_error(format!("type {name} is not a composite type")),
     }
 }
 
@@ -46,9 +46,12 @@ fn attributes(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<(String, u32
 
 /// Returns `create` with a full definition for each attribute of its type, if it has one. Fails with 42703 or 42701 for
 /// the options of an unknown or a repeated column.
-pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapshot) -> SqlResult<Cow<'a, CreateTable>> {
+pub(crate) fn with_type_columns<'a>(
+    create: &'a CreateTable,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<Cow<'a, CreateTable>> {
     let Some(composite_name) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
-    let attributes = attributes(resolve(composite_name, catalog)?, catalog)?;
+    let attributes = attributes(resolve_composite_type(composite_name, catalog)?, catalog)?;
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
         if attributes.iter().all(|(candidate, ..)| candidate != name) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
@@ -66,12 +69,12 @@ pub(crate) fn with_columns<'a>(create: &'a CreateTable, catalog: &CatalogSnapsho
 }
 
 /// Records that the table is of the type `composite_name`, or of none. Fails like [`set_type`].
-pub(crate) fn annotate(
+pub(crate) fn record_of_type(
     table: &mut TableDescriptor,
     composite_name: Option<&RelationName>,
     catalog: &CatalogSnapshot,
 ) -> SqlResult<()> {
-    let oid = composite_name.map(|composite_name| resolve(composite_name, catalog)).transpose()?;
+    let oid = composite_name.map(|composite_name| resolve_composite_type(composite_name, catalog)).transpose()?;
     oid.map_or(Ok(()), |oid| check_columns(table, &attributes(oid, catalog)?))?;
     table.annotate(AnnotationKind::OfType, WHOLE, oid.map(|oid| oid.to_string()));
     Ok(())
@@ -102,13 +105,13 @@ pub(crate) fn set_type(
 ) -> SqlResult<()> {
     match composite_name {
         None if table.family.of_type().is_none() => {
-            return wrong_kind(format!("\"{}\" is not a typed table", table.name));
+            return wrong_kind_error(format!("\"{}\" is not a typed table", table.name));
         }
-        Some(_) if !table.family.parents.is_empty() => return wrong_kind("typed tables cannot inherit"),
+        Some(_) if !table.family.parents.is_empty() => return wrong_kind_error("typed tables cannot inherit"),
         _ => {}
     }
     let mut new = foreign_key::next(table);
-    annotate(&mut new, composite_name, &pending.catalog)?;
+    record_of_type(&mut new, composite_name, &pending.catalog)?;
     pending.put(Arc::new(new));
     Ok(())
 }
@@ -116,7 +119,7 @@ pub(crate) fn set_type(
 /// Fails with 42809 for a subcommand that would make a typed table differ from its type.
 pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     let is_typed = |table: &Table| table.family.of_type().is_some();
-    wrong_kind(match action {
+    wrong_kind_error(match action {
         AlterAction::Attach(other, _) if catalog.relation(other).is_ok_and(is_typed) => {
             "cannot attach a typed table as partition"
         }
@@ -136,7 +139,7 @@ pub(crate) fn tables_of(catalog: &CatalogSnapshot, type_id: u32) -> Vec<Table> {
 }
 
 /// Returns the locks that a change of the attributes of a type needs on its tables and their descendants.
-pub(crate) fn locks(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)> {
+pub(crate) fn locks_for_type_change(catalog: &CatalogSnapshot, type_id: u32) -> Vec<(u32, Mode)> {
     let typed_tables =
         tables_of(catalog, type_id).into_iter().filter(|table| catalog.check_owner(&Securable::table(table)).is_ok());
     typed_tables
@@ -164,13 +167,13 @@ pub(crate) async fn propagate_type_change(
             SqlError::new(SqlState("2BP01"), message).with_hint("Use ALTER ... CASCADE to alter the typed tables too.")
         );
     }
-    let actions = changes([before, &pending.catalog], old.id)?;
+    let actions = alter_actions_for_diff([before, &pending.catalog], old.id)?;
     for table in tables {
         pending.catalog.check_owner(&Securable::table(&table))?;
         // A table refuses changes of its columns while it has a type.
         let of_type = table.family.of_type().map(|oid| oid.to_string());
         let untyped = with_type(pending, &table, None);
-        Box::pin(alter_table::run_on(place, pending, &untyped, false, &actions)).await?;
+        Box::pin(alter_table::run_subcommands(place, pending, &untyped, false, &actions)).await?;
         with_type(pending, &table, of_type);
     }
     Ok(())
@@ -185,7 +188,7 @@ fn with_type(pending: &mut PendingDdl, table: &Table, oid: Option<String>) -> Ta
 }
 
 /// Returns the subcommands of ALTER TABLE that match the difference between two versions of a composite type.
-pub(crate) fn changes(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
+pub(crate) fn alter_actions_for_diff(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
     let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
         let names = analyzer_catalog::about(type_id, catalog)?;
         let numbers = names.attributes(type_id).into_iter().map(|(number, _)| number);

@@ -4,12 +4,12 @@ use catalog::error::SqlResult;
 use planner::plan::ColumnId;
 use table::spill::{RecordCursor, RecordStore};
 
-use super::{Demand, Execution, Input, OuterValues};
+use super::{Demand, Execution, Input, OuterValueTracker};
 
 pub(super) struct CteState {
     input: Input,
     rows: RecordStore,
-    outer: OuterValues,
+    outer: OuterValueTracker,
     record: Vec<u8>,
 }
 
@@ -17,7 +17,12 @@ impl Execution<'_> {
     fn with_cte<T>(&mut self, cte: usize, work: impl FnOnce(&mut Self, &mut CteState) -> T) -> T {
         let mut state = self.state.ctes[cte].take().unwrap_or_else(|| {
             let rows = RecordStore::new(&self.state.spill);
-            Box::new(CteState { input: Input::default(), rows, outer: OuterValues::default(), record: Vec::new() })
+            Box::new(CteState {
+                input: Input::default(),
+                rows,
+                outer: OuterValueTracker::default(),
+                record: Vec::new(),
+            })
         });
         let result = work(self, &mut state);
         self.state.ctes[cte] = Some(state);

@@ -118,12 +118,14 @@ impl Input {
 
     /// Announces a future rescan of the input, so that its reads can be batched; see [`Operator::prefetch`].
     pub fn prefetch(&mut self, node: &Node, execution: &mut Execution, demand: Demand) {
-        self.operator.get_or_insert_with(|| (execution.state.create)(node)).prefetch_node(node, execution, demand);
+        self.operator
+            .get_or_insert_with(|| (execution.state.create_operator)(node))
+            .prefetch_node(node, execution, demand);
     }
 
     #[inline]
     fn advance(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let operator = self.operator.get_or_insert_with(|| (execution.state.create)(node));
+        let operator = self.operator.get_or_insert_with(|| (execution.state.create_operator)(node));
         match self.phase {
             Phase::End => return Ok(false),
             Phase::Start(demand) => operator.rescan_node(node, execution, demand)?,

@@ -22,7 +22,7 @@ use table::{
 
 pub use input::Demand;
 pub(crate) use input::{AnyOperator, Input, NodeRef, Operator};
-pub(crate) use outer_row::OuterValues;
+pub(crate) use outer_row::OuterValueTracker;
 pub use write::{CarriedKeys, WriteState};
 pub(crate) use write::{LockingRead, WriteSession};
 
@@ -50,8 +50,8 @@ pub struct ExecutionState {
     pub writes: WriteState,
     subplans: Vec<Option<Box<subplan::SubplanState>>>,
     ctes: Vec<Option<Box<cte::CteState>>>,
-    create: fn(&Node) -> Box<dyn AnyOperator>,
-    outer_rows: outer_row::OuterRows,
+    create_operator: fn(&Node) -> Box<dyn AnyOperator>,
+    outer_rows: outer_row::OuterRowTracker,
     locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
     steps: u32,
     pub(crate) memo: eval::Memo,
@@ -82,7 +82,7 @@ impl ExecutionState {
             writes: WriteState::default(),
             subplans: plan.subplans.iter().map(|_| None).collect(),
             ctes: plan.ctes.iter().map(|_| None).collect(),
-            create,
+            create_operator: create,
             outer_rows: Default::default(),
             locator_keys: None,
             steps: 0,

@@ -10,7 +10,7 @@ use super::Execution;
 
 /// Tracks the outer row for which each volatile subquery or join input is currently running.
 #[derive(Default)]
-pub(super) struct OuterRows {
+pub(super) struct OuterRowTracker {
     /// The outer columns that the running volatile plans read, innermost plan last. Each comes with the serial number
     /// of the outer row that supplied its value.
     registers: Vec<(ColumnId, u64)>,
@@ -39,12 +39,12 @@ impl Execution<'_> {
 
 /// The values of the outer query's columns for which a cached result was computed. Used to detect when they change.
 #[derive(Default)]
-pub(crate) struct OuterValues {
+pub(crate) struct OuterValueTracker {
     last: Option<Vec<u8>>,
     current: Vec<u8>,
 }
 
-impl OuterValues {
+impl OuterValueTracker {
     /// Records the current values of the outer columns that the result of `root` depends on. Returns `true` if the
     /// result must be recomputed: on the first call, and whenever they have changed.
     pub fn update(&mut self, root: &Node, columns: &[ColumnId], execution: &Execution) -> bool {

@@ -6,13 +6,13 @@ use pg::{Value, eval};
 use planner::plan::{JoinKey, Scalar, Subplan, SubplanId, SubplanKind};
 use table::spill::{RecordCursor, RecordStore};
 
-use super::{Demand, Execution, Input, OuterValues};
+use super::{Demand, Execution, Input, OuterValueTracker};
 use crate::hash_table::KeySet;
 
 #[derive(Default)]
 pub(super) struct SubplanState {
     input: Input,
-    outer: OuterValues,
+    outer: OuterValueTracker,
     /// The cached result of an EXISTS, scalar, row or array subquery.
     value: Option<Value>,
     /// The rows read so far of an ANY, ALL or row-comparison subquery.
@@ -53,8 +53,8 @@ impl SubplanState {
         let columns = &execution.plan.columns;
         let types = || plan.output.iter().map(|column| columns[column.index()].type_oid);
         let value = match &plan.kind {
-            SubplanKind::Any(test) => return self.quantify(plan, test, true, execution),
-            SubplanKind::All(test) => return self.quantify(plan, test, false, execution),
+            SubplanKind::Any(test) => return self.evaluate_any_all(plan, test, true, execution),
+            SubplanKind::All(test) => return self.evaluate_any_all(plan, test, false, execution),
             SubplanKind::RowCompare(test) => return self.compare_row(plan, test, execution),
             SubplanKind::Hashed(keys) => return self.probe(plan, keys, execution),
             SubplanKind::Exists => Value::Bool(self.input.next(&plan.root, execution)?),
@@ -63,7 +63,7 @@ impl SubplanState {
                 eval::record_of(types().collect(), row.values(&plan.output).cloned().collect())
             })?,
             SubplanKind::Array => {
-                eval::array_of(self.all_values(plan, execution)?, types().next().unwrap_or_default())?
+                eval::array_of(self.collect_array(plan, execution)?, types().next().unwrap_or_default())?
             }
         };
         Ok(self.value.insert(value).clone())
@@ -71,7 +71,7 @@ impl SubplanState {
 
     /// Collects the subquery's values for `ARRAY(SELECT …)`. They cannot spill to disk, so this fails with 53200 unless
     /// there is memory for twice their size.
-    fn all_values(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
+    fn collect_array(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
         const CHECK_INTERVAL_BYTES: usize = 1 << 20;
         let (mut values, mut bytes, mut checked) = (Vec::new(), 0, 0);
         while self.input.next(&plan.root, execution)? {
@@ -101,12 +101,7 @@ impl SubplanState {
 
     /// Loads the row at `position` into the registers (value slots), running the subquery further if that row is not
     /// stored yet.
-    fn stored_row(
-        &mut self,
-        plan: &Subplan,
-        position: &mut RecordCursor,
-        execution: &mut Execution,
-    ) -> SqlResult<bool> {
+    fn load_row(&mut self, plan: &Subplan, position: &mut RecordCursor, execution: &mut Execution) -> SqlResult<bool> {
         let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
         execution.tick()?;
         loop {
@@ -124,7 +119,7 @@ impl SubplanState {
 
     /// Evaluates an ANY subquery (`decisive` is `true`) or an ALL subquery (`decisive` is `false`). Stops at the first
     /// row for which `test` yields `decisive`.
-    fn quantify(
+    fn evaluate_any_all(
         &mut self,
         plan: &Subplan,
         test: &Scalar,
@@ -132,7 +127,7 @@ impl SubplanState {
         execution: &mut Execution,
     ) -> SqlResult<Value> {
         let (mut result, mut position) = (Value::Bool(!decisive), RecordCursor::default());
-        while self.stored_row(plan, &mut position, execution)? {
+        while self.load_row(plan, &mut position, execution)? {
             match execution.eval(test)? {
                 Value::Bool(outcome) if outcome == decisive => return Ok(Value::Bool(decisive)),
                 Value::Bool(_) => {}
@@ -144,11 +139,11 @@ impl SubplanState {
 
     fn compare_row(&mut self, plan: &Subplan, test: &Scalar, execution: &mut Execution) -> SqlResult<Value> {
         let mut position = RecordCursor::default();
-        if !self.stored_row(plan, &mut position, execution)? {
+        if !self.load_row(plan, &mut position, execution)? {
             return Ok(Value::Null);
         }
         let result = execution.eval(test)?;
-        if self.stored_row(plan, &mut position, execution)? { Err(more_than_one_row()) } else { Ok(result) }
+        if self.load_row(plan, &mut position, execution)? { Err(more_than_one_row()) } else { Ok(result) }
     }
 
     /// Evaluates a hashed IN: TRUE if a row is equal, NULL if a row is equal except for NULL fields, else FALSE.

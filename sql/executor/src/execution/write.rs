@@ -37,7 +37,7 @@ pub struct WriteState {
     /// such as ON DELETE CASCADE uses the queue of the statement that caused it.
     pub queue: Option<Box<TriggerQueue>>,
     session: Option<Arc<WriteSession>>,
-    pub(crate) pending: KeysByTable,
+    pub(crate) unchecked_keys: KeysByTable,
     pub(crate) locking_read: LockingRead,
 }
 
@@ -60,10 +60,10 @@ type KeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 /// duplicate is then reported late, so this may be used only if no exception handler can catch the error.
 #[derive(Default)]
 pub struct CarriedKeys {
-    pending: KeysByTable,
+    unchecked_keys: KeysByTable,
     /// The write session of the first statement that contributed keys, and the size in bytes of the transaction's write
     /// buffer at that time.
-    first: Option<(Arc<WriteSession>, usize)>,
+    first_statement: Option<(Arc<WriteSession>, usize)>,
 }
 
 impl CarriedKeys {
@@ -74,12 +74,14 @@ impl CarriedKeys {
     /// Takes over the postponed duplicate key checks of a finished statement. Runs all collected checks once the
     /// transaction has written another `MAX_BYTES`.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
-        let Some(session) = statement.session.take().filter(|_| !statement.pending.is_empty()) else { return Ok(()) };
-        for (storage_id, (target, keys)) in std::mem::take(&mut statement.pending) {
-            self.pending.entry(storage_id).or_insert_with(|| (target, PendingKeys::default())).1.append(keys);
+        let Some(session) = statement.session.take().filter(|_| !statement.unchecked_keys.is_empty()) else {
+            return Ok(());
+        };
+        for (storage_id, (target, keys)) in std::mem::take(&mut statement.unchecked_keys) {
+            self.unchecked_keys.entry(storage_id).or_insert_with(|| (target, PendingKeys::default())).1.append(keys);
         }
         let bytes = session.reader.main().write_bytes();
-        if bytes.abs_diff(self.first.get_or_insert((session, bytes)).1) < Self::MAX_BYTES {
+        if bytes.abs_diff(self.first_statement.get_or_insert((session, bytes)).1) < Self::MAX_BYTES {
             Ok(())
         } else {
             self.verify(backend)
@@ -89,8 +91,8 @@ impl CarriedKeys {
     /// Runs the postponed checks: locks the unique keys of the inserted rows, and fails with 23505 if one is a
     /// duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
-        let Some((session, _)) = self.first.take() else { return Ok(()) };
-        backend.wait(session.verify(std::mem::take(&mut self.pending), false))?
+        let Some((session, _)) = self.first_statement.take() else { return Ok(()) };
+        backend.wait(session.verify_unique_keys(std::mem::take(&mut self.unchecked_keys), false))?
     }
 }
 
@@ -102,7 +104,7 @@ pub(crate) struct WriteSession {
 }
 
 impl WriteSession {
-    async fn verify(&self, mut pending: KeysByTable, at_commit: bool) -> SqlResult<()> {
+    async fn verify_unique_keys(&self, mut pending: KeysByTable, at_commit: bool) -> SqlResult<()> {
         let WriteSession { reader, constraints } = self;
         for (storage_id, (target, keys)) in &mut pending {
             let conflict_check = match reader.is_unpublished(*storage_id) {
@@ -144,11 +146,11 @@ impl Execution<'_> {
     /// `at_commit`, the commit performs that check instead. This call may also flush a large write buffer to the
     /// stores.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
-        if self.state.writes.pending.is_empty() {
+        if self.state.writes.unchecked_keys.is_empty() {
             return Ok(());
         }
-        let (session, pending) = (self.write_session()?, std::mem::take(&mut self.state.writes.pending));
-        self.wait(session.verify(pending, at_commit))
+        let (session, pending) = (self.write_session()?, std::mem::take(&mut self.state.writes.unchecked_keys));
+        self.wait(session.verify_unique_keys(pending, at_commit))
     }
 
     /// Checks the rows written since the last call against the exclusion constraints that are not deferrable. Fails

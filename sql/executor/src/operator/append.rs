@@ -29,7 +29,7 @@ impl Operator for AppendState {
 
     fn rescan(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.inputs.resize_with(node.branches.len(), Input::default);
-        self.pending = surviving(&node, execution)?;
+        self.pending = prune_branches(&node, execution)?;
         self.pending.reverse();
         self.pending.iter().for_each(|branch| self.inputs[*branch].rescan(demand));
         self.heads.clear();
@@ -61,13 +61,13 @@ impl Operator for AppendState {
 
     fn prefetch(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) {
         self.inputs.resize_with(node.branches.len(), Input::default);
-        for at in surviving(&node, execution).unwrap_or_default() {
+        for at in prune_branches(&node, execution).unwrap_or_default() {
             self.inputs[at].prefetch(&node.branches[at].node, execution, demand);
         }
     }
 }
 
-pub(super) fn surviving(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
+pub(super) fn prune_branches(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
     match &node.pruning {
         Some(pruning) => pruning.surviving(execution),
         None => Ok((0..node.branches.len()).collect()),

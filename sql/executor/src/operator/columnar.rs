@@ -21,7 +21,7 @@ pub(crate) struct ColumnarState {
     row_plan: Input,
     has_given_up: bool,
     /// The remaining rows of the current Arrow batch, not yet converted into `chunk`.
-    rest: Option<RecordBatch>,
+    remaining_batch: Option<RecordBatch>,
     /// The next `chunk_rows` rows, converted from Arrow to `Value`s, as one iterator per column.
     chunk: Vec<std::vec::IntoIter<Value>>,
     chunk_rows: usize,
@@ -48,7 +48,7 @@ impl Operator for ColumnarState {
     type Node = ColumnarScan;
 
     fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.run, self.rest, self.chunk_rows) = (None, None, 0);
+        (self.run, self.remaining_batch, self.chunk_rows) = (None, None, 0);
         if !self.has_given_up
             && let Some(mut run) = open(&node, execution)?
         {
@@ -64,10 +64,10 @@ impl Operator for ColumnarState {
     fn next(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(run) = &mut self.run else { return self.row_plan.next(&node.row_plan, execution) };
         while self.chunk_rows == 0 {
-            if self.rest.is_none() {
-                self.rest = execution.wait(run.next_batch())?;
+            if self.remaining_batch.is_none() {
+                self.remaining_batch = execution.wait(run.next_batch())?;
             }
-            let Some(batch) = self.rest.take() else {
+            let Some(batch) = self.remaining_batch.take() else {
                 execution.record(node.header, |measured| measured.columnar = Some(run.explain()));
                 self.run = None;
                 return Ok(false);
@@ -77,7 +77,7 @@ impl Operator for ColumnarState {
             self.chunk = columns
                 .map(|(column, column_type)| values_of(&column.slice(0, rows), *column_type).map(Vec::into_iter))
                 .collect::<SqlResult<_>>()?;
-            (self.chunk_rows, self.rest) =
+            (self.chunk_rows, self.remaining_batch) =
                 (rows, (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows)));
         }
         self.chunk_rows -= 1;

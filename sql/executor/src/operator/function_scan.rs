@@ -13,7 +13,7 @@ use crate::execution::{Demand, Execution, NodeRef, Operator};
 
 #[derive(Default)]
 pub(super) struct FunctionScanState {
-    calls: RunningCalls,
+    calls: SetReturningCalls,
     ordinality: i64,
 }
 
@@ -39,13 +39,13 @@ impl Operator for FunctionScanState {
 
 /// Set-returning calls that advance in lockstep. A call that has ended gives NULL until all have ended.
 #[derive(Default)]
-pub(super) struct RunningCalls {
+pub(super) struct SetReturningCalls {
     /// The remaining rows of each call, and whether the call has ended.
     calls: Vec<(CallRows, bool)>,
     row: Vec<Value>,
 }
 
-impl RunningCalls {
+impl SetReturningCalls {
     pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
         self.calls.clear();
         for call in calls {

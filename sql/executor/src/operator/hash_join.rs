@@ -12,7 +12,7 @@ use planner::plan::{ColumnId, HashJoin, JoinKey, JoinType, Scalar};
 use table::spill::{RecordCursor, RecordStore, Reservation, pack, unpack};
 
 use crate::{
-    execution::{Demand, Execution, Input, NodeRef, Operator, OuterValues},
+    execution::{Demand, Execution, Input, NodeRef, Operator, OuterValueTracker},
     hash_table::KeyTable,
 };
 
@@ -38,7 +38,7 @@ pub(super) struct HashJoinState {
     table: JoinTable,
     /// The values of the outer query's columns for which the hash table was built. A rescan with the same values can
     /// reuse the table, if it holds the whole inner side.
-    built_for: OuterValues,
+    built_for: OuterValueTracker,
     /// The partitions on disk that are still to be joined, with the current one last. `None` if the join fits in
     /// memory.
     partitions: Option<Vec<Partition>>,
@@ -86,7 +86,7 @@ impl Operator for HashJoinState {
                 Phase::Outer => self.phase = self.next_outer(&node, execution)?,
                 Phase::Probe(Some(row)) => {
                     self.phase = Phase::Probe(self.table.rows[row].next);
-                    self.table.assign(row, &node.inner.output, execution);
+                    self.table.load_row(row, &node.inner.output, execution);
                     if !execution.passes(&node.conditions)? {
                         execution.record(node.header, |measured| measured.removed_rows += 1);
                         continue;
@@ -112,7 +112,7 @@ impl Operator for HashJoinState {
                     self.phase = Phase::UnmatchedInner(row + 1);
                     if !self.table.rows[row].has_match {
                         execution.set_null(&node.outer.output);
-                        self.table.assign(row, &node.inner.output, execution);
+                        self.table.load_row(row, &node.inner.output, execution);
                         return Ok(true);
                     }
                 }
@@ -166,7 +166,7 @@ impl HashJoinState {
             files[(hasher.finish() % PARTITIONS) as usize].push(&record)
         };
         for (at, row) in self.table.rows.iter().enumerate() {
-            self.table.assign(at, &node.inner.output, execution);
+            self.table.load_row(at, &node.inner.output, execution);
             write(&mut inner, self.table.keys.key(row.key), &node.inner.output, execution)?;
         }
         self.table = JoinTable::default();
@@ -295,7 +295,7 @@ impl JoinTable {
         self.keys.find(key).filter(|_| !key.is_empty()).map(|key| self.chains[key].0)
     }
 
-    fn assign(&self, row: usize, columns: &[ColumnId], execution: &mut Execution) {
+    fn load_row(&self, row: usize, columns: &[ColumnId], execution: &mut Execution) {
         execution.assign(columns, self.values[row * columns.len()..].iter().cloned());
     }
 }

@@ -21,7 +21,7 @@ impl Operator for LimitState {
     type Node = Limit;
 
     fn rescan(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.to_skip, self.to_yield) = bounds(&node, execution)?;
+        (self.to_skip, self.to_yield) = evaluate_offset_limit(&node, execution)?;
         self.last_key = None;
         self.input.rescan(input_demand(&node, (self.to_skip, self.to_yield), demand));
         Ok(())
@@ -50,7 +50,7 @@ impl Operator for LimitState {
     fn prefetch(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) {
         let is_plain = |bound: &Scalar| matches!(bound.expr().kind, ExprKind::Const(_) | ExprKind::Param(_));
         if node.offset.iter().chain(&node.count).all(is_plain)
-            && let Ok(bounds) = bounds(&node, execution)
+            && let Ok(bounds) = evaluate_offset_limit(&node, execution)
         {
             self.input.prefetch(&node.input, execution, input_demand(&node, bounds, demand));
         }
@@ -58,7 +58,7 @@ impl Operator for LimitState {
 }
 
 /// Evaluates OFFSET and LIMIT. Fails with 2201X for a negative OFFSET, and 2201W for a negative LIMIT.
-pub(super) fn bounds(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
+pub(super) fn evaluate_offset_limit(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
     let mut value = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
         let Some(bound) = bound else { return Ok(None) };
         let rows = execution.eval(bound)?.as_i64().map(u64::try_from).transpose();

@@ -25,11 +25,11 @@ pub(super) struct LockRowsState {
     rows: RowBuffer,
     /// The results of a batched lock request, per buffered row and locked table. `None`: that lock is not requested
     /// yet.
-    locked: VecDeque<Option<LockedRow>>,
+    lock_results: VecDeque<Option<LockedRow>>,
     /// The number of further rows that the consumer is certain to request.
     rows_wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
-    window: usize,
+    batch_size: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
     /// row's key, so the newest version of the row must then be read.
     has_waited: bool,
@@ -40,8 +40,8 @@ impl Operator for LockRowsState {
 
     fn rescan(&mut self, node: NodeRef<LockRows>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.rows.rescan(demand.loose());
-        self.locked.clear();
-        self.window = BATCH_ROWS;
+        self.lock_results.clear();
+        self.batch_size = BATCH_ROWS;
         self.rows_wanted = match demand {
             Demand::All if node.is_batched => u64::MAX,
             Demand::AtMost(rows) if node.is_batched => rows,
@@ -53,7 +53,7 @@ impl Operator for LockRowsState {
     fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
-            if self.locked.is_empty() && self.rows_wanted > 1 {
+            if self.lock_results.is_empty() && self.rows_wanted > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
             if !self.rows.next(&node.input, execution)? {
@@ -69,7 +69,7 @@ impl Operator for LockRowsState {
 
 impl LockRowsState {
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
-        let count = self.rows_wanted.min(self.window as u64) as usize;
+        let count = self.rows_wanted.min(self.batch_size as u64) as usize;
         self.rows.fill(&node.input, execution, count);
         let (txn, mut requests, mut places) = (session.reader.main(), Vec::new(), Vec::new());
         let parts = self.rows.len().min(count) * node.tables.len();
@@ -82,33 +82,33 @@ impl LockRowsState {
                     .get(&oid)
                     .is_some_and(|member| std::ptr::eq(session.reader.txn(member.storage_id), txn))
             {
-                requests.push((key, mode(table)));
+                requests.push((key, lock_mode(table)));
                 places.push(place);
             }
         }
-        self.locked.resize(parts, None);
+        self.lock_results.resize(parts, None);
         if requests.len() < 2 {
             return Ok(());
         }
         let rows = match &node.tables[..] {
             [only] if only.wait == WaitPolicy::Skip => {
                 let keys: Vec<Bytes> = requests.into_iter().map(|(key, _)| key).collect();
-                execution.wait(txn.lock_rows(&keys, &request(only, session)))?
+                execution.wait(txn.lock_rows(&keys, &lock_request(only, session)))?
             }
             _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &requests, false))?,
         };
         // The batch ends with the first row that could not be locked.
         let row_count = places.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
-        self.locked.truncate(row_count * node.tables.len());
-        self.window = BATCH_ROWS.min(2 * row_count);
-        places.into_iter().zip(rows).for_each(|(place, row)| self.locked[place] = Some(row));
+        self.lock_results.truncate(row_count * node.tables.len());
+        self.batch_size = BATCH_ROWS.min(2 * row_count);
+        places.into_iter().zip(rows).for_each(|(place, row)| self.lock_results[place] = Some(row));
         Ok(())
     }
 
     /// Locks the table rows that the current joined row was built from. Returns `false` if the joined row must be
     /// skipped.
     fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
-        let mut answers = self.locked.drain(..node.tables.len().min(self.locked.len()));
+        let mut answers = self.lock_results.drain(..node.tables.len().min(self.lock_results.len()));
         let mut has_changed = false;
         for table in &node.tables {
             let answer = answers.next().flatten();
@@ -131,7 +131,7 @@ impl LockRowsState {
             if is_dead(&key) {
                 return Err(concurrent_change());
             }
-            let lock = request(table, session);
+            let lock = lock_request(table, session);
             let version = execution.wait(lock_row(session, member, &key, &lock, answer, &mut self.has_waited))?;
             match version {
                 RowVersion::Unchanged => {}
@@ -194,7 +194,7 @@ async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
     Ok(false)
 }
 
-fn mode(table: &LockedTable) -> RowLockMode {
+fn lock_mode(table: &LockedTable) -> RowLockMode {
     match table.strength {
         LockStrength::KeyShare => RowLockMode::KeyShare,
         LockStrength::Share => RowLockMode::Share,
@@ -203,11 +203,11 @@ fn mode(table: &LockedTable) -> RowLockMode {
     }
 }
 
-fn request(table: &LockedTable, session: &WriteSession) -> RowLock {
+fn lock_request(table: &LockedTable, session: &WriteSession) -> RowLock {
     let on_locked = match table.wait {
         WaitPolicy::Block => OnLocked::Wait,
         WaitPolicy::Skip => OnLocked::Skip,
         WaitPolicy::Error => OnLocked::Refuse,
     };
-    session.constraints.locking.request(mode(table), on_locked)
+    session.constraints.locking.request(lock_mode(table), on_locked)
 }

@@ -4,12 +4,12 @@ use catalog::error::SqlResult;
 use planner::plan::Materialize;
 use table::spill::{RecordCursor, RecordStore};
 
-use crate::execution::{Demand, Execution, Input, NodeRef, Operator, OuterValues};
+use crate::execution::{Demand, Execution, Input, NodeRef, Operator, OuterValueTracker};
 
 #[derive(Default)]
 pub(super) struct MaterializeState {
     input: Input,
-    outer: OuterValues,
+    outer: OuterValueTracker,
     rows: Option<RecordStore>,
     position: RecordCursor,
     record: Vec<u8>,

@@ -26,7 +26,7 @@ struct Cache {
 }
 
 #[derive(Default)]
-enum Mode {
+enum CacheMode {
     /// A cache hit: the indexes of the cached rows that are still to be returned.
     Replay(Range<usize>),
     /// A cache miss: the input is running, and its rows are appended to the cache starting at this row index.
@@ -40,7 +40,7 @@ enum Mode {
 pub(super) struct MemoizeState {
     input: Input,
     cache: Cache,
-    mode: Mode,
+    mode: CacheMode,
     demand: Demand,
     key: Vec<u8>,
 }
@@ -50,20 +50,21 @@ impl Operator for MemoizeState {
 
     fn rescan(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.demand = demand;
-        self.mode = self.look_up(&node, execution, demand).map_or(Mode::Record(self.cache.row_count), Mode::Replay);
+        self.mode =
+            self.look_up(&node, execution, demand).map_or(CacheMode::Record(self.cache.row_count), CacheMode::Replay);
         self.input.rescan(demand);
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Memoize>, execution: &mut Execution) -> SqlResult<bool> {
         let (columns, cache) = (&node.input.output, &mut self.cache);
-        if let Mode::Replay(rows) = &mut self.mode {
+        if let CacheMode::Replay(rows) = &mut self.mode {
             let Some(row) = rows.next() else { return Ok(false) };
             execution.assign(columns, cache.values[row * columns.len()..].iter().cloned());
             return Ok(true);
         }
         let has_row = self.input.next(&node.input, execution)?;
-        let Mode::Record(first) = self.mode else { return Ok(has_row) };
+        let CacheMode::Record(first) = self.mode else { return Ok(has_row) };
         if has_row {
             cache.values.extend(execution.values(columns).cloned());
             cache.value_bytes += execution.values(columns).map(value_bytes).sum::<usize>();
@@ -72,14 +73,14 @@ impl Operator for MemoizeState {
         if !has_row || self.demand == Demand::AtMost((cache.row_count - first) as u64) {
             cache.keys.insert(&self.key);
             cache.entries.push(first..cache.row_count);
-            self.mode = Mode::Bypass;
+            self.mode = CacheMode::Bypass;
         }
         let bytes = cache.keys.bytes()
             + cache.value_bytes
             + cache.values.capacity() * size_of::<Value>()
             + cache.entries.capacity() * size_of::<Range<usize>>();
         if !cache.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes) {
-            (self.cache, self.mode) = (Cache::default(), Mode::Bypass);
+            (self.cache, self.mode) = (Cache::default(), CacheMode::Bypass);
         }
         Ok(has_row)
     }

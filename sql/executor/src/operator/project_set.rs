@@ -5,26 +5,26 @@ use planner::plan::ProjectSet;
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
-    operator::function_scan::RunningCalls,
+    operator::function_scan::SetReturningCalls,
 };
 
 #[derive(Default)]
 pub(super) struct ProjectSetState {
     input: Input,
-    calls: RunningCalls,
+    calls: SetReturningCalls,
 }
 
 impl Operator for ProjectSetState {
     type Node = ProjectSet;
 
     fn rescan(&mut self, _: NodeRef<ProjectSet>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.calls = RunningCalls::default();
+        self.calls = SetReturningCalls::default();
         self.input.rescan(demand.loose());
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
-        while !(self.calls.is_running() && self.step(&node, execution)?) {
+        while !(self.calls.is_running() && self.compute_next_row(&node, execution)?) {
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
@@ -40,7 +40,7 @@ impl Operator for ProjectSetState {
 
 impl ProjectSetState {
     /// Computes the next row for the current input row. `false` if all calls have ended.
-    fn step(&mut self, node: &ProjectSet, execution: &mut Execution) -> SqlResult<bool> {
+    fn compute_next_row(&mut self, node: &ProjectSet, execution: &mut Execution) -> SqlResult<bool> {
         let has_row = self.calls.next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)?;
         for (column, scalar) in &node.columns {
             let value = execution.eval(scalar)?;

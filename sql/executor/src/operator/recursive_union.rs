@@ -17,7 +17,7 @@ pub(super) struct RecursiveUnionState {
     recursive: Input,
     is_recursing: bool,
     /// The iteration counter. It is not reset by a rescan, so that each work table gets a distinct number.
-    round: i64,
+    iteration: i64,
     /// The rows produced by the current iteration, which form the next work table; `None` until there is one.
     new_rows: Option<RecordStore>,
     distinct_rows: Option<KeySet>,
@@ -43,8 +43,8 @@ impl Operator for RecursiveUnionState {
                 execution.state.work_tables.retain(|(name, _)| *name != node.work_table);
                 let Some(rows) = self.new_rows.take() else { return Ok(false) };
                 execution.state.work_tables.push((node.work_table, rows));
-                (self.is_recursing, self.round) = (true, self.round + 1);
-                execution.set(node.work_table, Value::Int8(self.round));
+                (self.is_recursing, self.iteration) = (true, self.iteration + 1);
+                execution.set(node.work_table, Value::Int8(self.iteration));
                 self.recursive.rescan(Demand::All);
                 continue;
             }

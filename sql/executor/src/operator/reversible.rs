@@ -33,7 +33,7 @@ pub fn forward_only() -> SqlError {
 
 /// A plan node with the state that it needs to run in both directions.
 pub(crate) enum ReversibleNode {
-    Stored(Box<StoredRows>),
+    Stored(Box<MaterializedNode>),
     /// `position` is the number of the current row, from 1.
     Values {
         values: Values,
@@ -61,11 +61,11 @@ impl ReversibleNode {
     /// recent rows stay stored: between one and two times that many bytes.
     pub fn new(node: &Node, kept_bytes: Option<usize>, space: &SpillSpace) -> Self {
         let reversible = |input: &Node| Self::new(input, kept_bytes, space);
-        let stored = |node: Node| Self::Stored(Box::new(StoredRows::new(node, kept_bytes, space)));
+        let stored = |node: Node| Self::Stored(Box::new(MaterializedNode::new(node, kept_bytes, space)));
         match &*node.kind {
             _ if !node.repeats_volatile_calls() => stored(node.clone()),
             NodeKind::Scan(_) | NodeKind::SystemScan(_) => {
-                let (scan, conditions) = split_scan(node.clone());
+                let (scan, conditions) = split_volatile_filter(node.clone());
                 Self::Filter { input: Box::new(stored(scan)), conditions }
             }
             NodeKind::Columnar(scan) => reversible(&scan.row_plan),
@@ -98,7 +98,7 @@ impl ReversibleNode {
         match self {
             Self::Stored(rows) => rows.step(direction, demand, execution),
             Self::Values { values, position } => {
-                *position = moved(*position, direction, values.rows.len());
+                *position = position_after_step(*position, direction, values.rows.len());
                 let Some(row) = position.checked_sub(1).and_then(|at| values.rows.get(at)) else { return Ok(false) };
                 for (column, scalar) in values.columns.iter().zip(row) {
                     let value = execution.eval(scalar)?;
@@ -138,7 +138,7 @@ impl ReversibleNode {
     /// Returns whether the first rows are still stored.
     pub fn can_rewind(&self) -> bool {
         match self {
-            Self::Stored(rows) => rows.discarded == 0,
+            Self::Stored(rows) => rows.discarded_rows == 0,
             Self::Values { .. } => true,
             Self::Filter { input, .. } | Self::OneTimeFilter { input, .. } | Self::Project { input, .. } => {
                 input.can_rewind()
@@ -171,7 +171,7 @@ impl ReversibleNode {
 }
 
 /// Returns the position after a step among `count` rows. It is 0 before the first, and `count + 1` after the last.
-fn moved(position: usize, direction: Direction, count: usize) -> usize {
+fn position_after_step(position: usize, direction: Direction, count: usize) -> usize {
     match direction {
         Direction::Forward => (position + 1).min(count + 1),
         Direction::Backward => position.saturating_sub(1),
@@ -179,7 +179,7 @@ fn moved(position: usize, direction: Direction, count: usize) -> usize {
 }
 
 /// Takes the conditions out of a scan from the first one that may be volatile. The scan then outputs all its columns.
-fn split_scan(mut node: Node) -> (Node, Vec<Scalar>) {
+fn split_volatile_filter(mut node: Node) -> (Node, Vec<Scalar>) {
     let may_be_volatile = |condition: &Scalar| {
         is_volatile(condition.expr())
             || condition
@@ -200,13 +200,13 @@ fn split_scan(mut node: Node) -> (Node, Vec<Scalar>) {
 }
 
 /// A node that runs forward only, and the rows that it has returned: first those discarded, then `older` and `newer`.
-pub(crate) struct StoredRows {
+pub(crate) struct MaterializedNode {
     node: Node,
     /// The node's operator; `None` until it starts.
     input: Option<Input>,
-    discarded: usize,
-    older: RecordStore,
-    newer: RecordStore,
+    discarded_rows: usize,
+    older_rows: RecordStore,
+    newer_rows: RecordStore,
     newer_bytes: usize,
     kept_bytes: Option<usize>,
     /// The number of the current row, from 1.
@@ -214,14 +214,14 @@ pub(crate) struct StoredRows {
     record: Vec<u8>,
 }
 
-impl StoredRows {
+impl MaterializedNode {
     fn new(node: Node, kept_bytes: Option<usize>, space: &SpillSpace) -> Self {
-        StoredRows {
+        MaterializedNode {
             node,
             input: None,
-            discarded: 0,
-            older: RecordStore::new(space),
-            newer: RecordStore::new(space),
+            discarded_rows: 0,
+            older_rows: RecordStore::new(space),
+            newer_rows: RecordStore::new(space),
             newer_bytes: 0,
             kept_bytes,
             position: 0,
@@ -230,17 +230,17 @@ impl StoredRows {
     }
 
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
-        let count = self.discarded + self.older.len() + self.newer.len();
-        self.position = moved(self.position, direction, count);
+        let count = self.discarded_rows + self.older_rows.len() + self.newer_rows.len();
+        self.position = position_after_step(self.position, direction, count);
         if self.position > count {
             return self.read_new_row(demand, execution);
         }
-        let Some(index) = self.position.checked_sub(self.discarded + 1) else {
-            return if self.discarded == 0 { Ok(false) } else { Err(forward_only()) };
+        let Some(index) = self.position.checked_sub(self.discarded_rows + 1) else {
+            return if self.discarded_rows == 0 { Ok(false) } else { Err(forward_only()) };
         };
-        let record = match index.checked_sub(self.older.len()) {
-            Some(index) => self.newer.get(index)?,
-            None => self.older.get(index)?,
+        let record = match index.checked_sub(self.older_rows.len()) {
+            Some(index) => self.newer_rows.get(index)?,
+            None => self.older_rows.get(index)?,
         };
         let record = record.ok_or_else(|| SqlError::internal("a cursor has lost a row"))?;
         execution.deserialize(&self.node.output, record).map(|()| true)
@@ -256,14 +256,14 @@ impl StoredRows {
             return Ok(false);
         }
         if self.kept_bytes.is_some_and(|most| self.newer_bytes > most) {
-            (self.discarded, self.newer_bytes) = (self.discarded + self.older.len(), 0);
-            self.older.clear();
-            mem::swap(&mut self.older, &mut self.newer);
+            (self.discarded_rows, self.newer_bytes) = (self.discarded_rows + self.older_rows.len(), 0);
+            self.older_rows.clear();
+            mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }
         self.record.clear();
         execution.serialize(&self.node.output, &mut self.record);
         self.newer_bytes += size_of::<usize>() + self.record.len();
-        self.newer.push(&self.record).map(|()| true)
+        self.newer_rows.push(&self.record).map(|()| true)
     }
 }
 
@@ -300,7 +300,7 @@ impl ReversibleLimit {
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         let bounds = match self.bounds {
             Some(bounds) => bounds,
-            None => *self.bounds.insert(limit::bounds(&self.node, execution)?),
+            None => *self.bounds.insert(limit::evaluate_offset_limit(&self.node, execution)?),
         };
         let demand = limit::input_demand(&self.node, bounds, demand);
         let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
@@ -315,7 +315,7 @@ impl ReversibleLimit {
                 execution.deserialize(&self.node.input.output, &row).map(|()| true)
             }
             (Some(_), _) => self.input.step(direction, demand, execution),
-            (None, Direction::Forward) => self.forward(bounds, demand, execution),
+            (None, Direction::Forward) => self.step_forward(bounds, demand, execution),
             (None, Direction::Backward) if self.position == 1 => Ok(self.stop_on_row(direction, execution)),
             (None, Direction::Backward) => {
                 self.position -= 1;
@@ -324,7 +324,7 @@ impl ReversibleLimit {
         }
     }
 
-    fn forward(
+    fn step_forward(
         &mut self,
         (offset, count): (u64, Option<u64>),
         demand: Demand,
@@ -379,7 +379,7 @@ pub(crate) struct ReversibleAppend {
 impl ReversibleAppend {
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         if self.branches.is_none() {
-            self.branches = Some(append::surviving(&self.node, execution)?);
+            self.branches = Some(append::prune_branches(&self.node, execution)?);
         }
         let branches = self.branches.as_deref().unwrap_or_default();
         while let Some(&at) = branches.get(self.current) {

@@ -13,11 +13,11 @@ use crate::execution::{Demand, Execution, NodeRef, Operator};
 pub(super) struct SystemScanState {
     table: Option<Arc<SystemTable>>,
     /// For each column that the node outputs, its position in the system table's rows.
-    places: Vec<Option<usize>>,
+    column_positions: Vec<Option<usize>>,
     /// The indexes of the rows that match the lookup key; `None` to scan all rows.
-    found: Option<Vec<usize>>,
+    matching_rows: Option<Vec<usize>>,
     /// The indexes that remain to be scanned: into `found` if that is set, else into the table's rows.
-    rest: Range<usize>,
+    remaining_rows: Range<usize>,
 }
 
 impl Operator for SystemScanState {
@@ -28,24 +28,24 @@ impl Operator for SystemScanState {
             Some(table) => table,
             none => {
                 let table = execution.backend.system_table(&node, execution.state.reader.main())?;
-                self.places = node.columns.iter().map(|(_, name)| table.place(name)).collect();
+                self.column_positions = node.columns.iter().map(|(_, name)| table.place(name)).collect();
                 none.insert(table)
             }
         };
-        self.found = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
+        self.matching_rows = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
             Some(key) => table.find(&key.column, &execution.eval(&key.value)?),
             None => None,
         };
-        self.rest = 0..self.found.as_ref().map_or(table.rows().len(), Vec::len);
+        self.remaining_rows = 0..self.matching_rows.as_ref().map_or(table.rows().len(), Vec::len);
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
-        for at in self.rest.by_ref() {
-            let at = self.found.as_ref().map_or(at, |found| found[at]);
+        for at in self.remaining_rows.by_ref() {
+            let at = self.matching_rows.as_ref().map_or(at, |found| found[at]);
             let row = &table.rows()[at];
-            for ((register, name), place) in node.columns.iter().zip(&self.places) {
+            for ((register, name), place) in node.columns.iter().zip(&self.column_positions) {
                 match (place.map(|place| &row[place]), &mut execution.state.registers[register.index()]) {
                     (Some(Value::Text(text)), Value::Text(old)) => old.clone_from(text),
                     (Some(value), out) => *out = value.clone(),

@@ -120,7 +120,7 @@ pub(super) struct PlanHistory {
     has_run: bool,
     /// A score that rises with each custom plan that was no better than the generic plan. Once the score reaches
     /// [`VOTES_FOR_GENERIC`], the generic plan is used.
-    votes: u32,
+    generic_plan_score: u32,
 }
 
 impl CachedQuery {
@@ -143,7 +143,7 @@ impl CachedQuery {
             *self.plans.lock() = history.clone();
         }
         let is_adopted = match mode {
-            PlanCacheMode::Auto => history.votes >= VOTES_FOR_GENERIC,
+            PlanCacheMode::Auto => history.generic_plan_score >= VOTES_FOR_GENERIC,
             PlanCacheMode::GenericByKeys => history.generic.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
             PlanCacheMode::ForceGeneric => true,
             PlanCacheMode::ForceCustom => false,
@@ -169,7 +169,7 @@ impl CachedQuery {
         let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
         let generic = history.generic.as_deref().filter(|generic| !repeats_calls(generic));
         let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
-        history.votes = history.votes.saturating_add_signed(if is_as_good { 1 } else { -1 });
+        history.generic_plan_score = history.generic_plan_score.saturating_add_signed(if is_as_good { 1 } else { -1 });
         history.has_run = true;
         Ok(Arc::new(custom))
     }
@@ -181,7 +181,7 @@ impl CachedQuery {
             history.lacks_generic = true;
         } else if history.settings == settings {
             history.generic = Some(Arc::clone(&plan));
-            history.votes = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC } else { 0 };
+            history.generic_plan_score = if plan.reads_by_unique_keys { VOTES_FOR_GENERIC } else { 0 };
         }
         Ok(plan)
     }

@@ -49,7 +49,7 @@ pub struct CachedQuery {
     /// Whether the statement calls a volatile built-in or a user-defined function, which may wait for other sessions.
     pub may_wait: bool,
     /// An unpopulated materialized view that the statement reads, if any.
-    unpopulated: Option<Table>,
+    unpopulated_view: Option<Table>,
     valid_for: ValidCatalog,
     plans: Mutex<choice::PlanHistory>,
     is_shared: AtomicBool,
@@ -104,7 +104,7 @@ impl CachedQuery {
             writes: !written.is_empty(),
             locks_rows: !locked.is_empty(),
             may_wait: statement.is_volatile() || statement.calls_users(),
-            unpopulated,
+            unpopulated_view: unpopulated,
             valid_for: ValidCatalog::default(),
             plans: Mutex::default(),
             is_shared: AtomicBool::new(false),
@@ -154,7 +154,7 @@ impl CachedQuery {
 
     /// Fails with 55000 if the statement reads an unpopulated materialized view.
     pub fn check_populated(&self) -> SqlResult<()> {
-        self.unpopulated.iter().try_for_each(|table| table.check_populated())
+        self.unpopulated_view.iter().try_for_each(|table| table.check_populated())
     }
 
     /// Marks the statement as shared between sessions. It then never caches a plan that may depend on one session's

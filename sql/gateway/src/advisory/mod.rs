@@ -59,11 +59,11 @@ const LEAVE_ATTEMPTS: usize = 20;
 pub struct SessionAdvisoryLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
-    gateway: u64,
+    gateway_id: u64,
     pid: u32,
     /// The [`catalog::database::Database::advisory_namespace`] of the session's database.
     namespace: u32,
-    plant: PlantedSlot,
+    injected_bug: PlantedSlot,
     paired_txns: PairedTxns,
     state: Mutex<State>,
 }
@@ -72,25 +72,25 @@ pub struct SessionAdvisoryLocks {
 /// locks. Deadlock detection treats both transactions as one waiter.
 #[derive(Default)]
 struct PairedTxns {
-    owner: PairedTxnId,
-    transaction: PairedTxnId,
+    helper_txn: PairedTxnId,
+    sql_txn: PairedTxnId,
 }
 
 #[derive(Default)]
 struct State {
-    held: HeldLocks,
+    held_locks: HeldLocks,
     /// The count of this node's catalog lease expirations when the session took its first advisory lock. A higher count
     /// later means that the session has lost its advisory locks.
-    lapses: u64,
+    lease_expirations: u64,
     /// The helper transaction in which the session waits for and holds advisory locks. It holds one row lock per
     /// advisory lock, and other sessions wait in that row lock's queue.
-    owner: Option<Txn>,
+    helper_txn: Option<Txn>,
     /// The number of advisory lock requests in progress. They wait in the helper transaction `owner`.
-    asking: usize,
+    pending_requests: usize,
     /// The background task that is releasing advisory locks, if any. Later lock and unlock calls wait for it.
-    freeing: Option<Shared<BoxFuture<'static, ()>>>,
+    release_task: Option<Shared<BoxFuture<'static, ()>>>,
     /// `lock_timeout`; `None` means no limit.
-    timeout: Option<Duration>,
+    lock_timeout: Option<Duration>,
 }
 
 /// A request for an advisory lock.
@@ -128,10 +128,10 @@ impl SessionAdvisoryLocks {
         Arc::new(SessionAdvisoryLocks {
             config,
             catalog,
-            gateway,
+            gateway_id: gateway,
             pid,
             namespace,
-            plant,
+            injected_bug: plant,
             paired_txns: PairedTxns::default(),
             state: Mutex::default(),
         })
@@ -144,7 +144,7 @@ impl SessionAdvisoryLocks {
 
     /// Sets how long a lock request may wait; `None` means no limit.
     pub fn set_timeout(&self, timeout: Option<Duration>) {
-        self.state.lock().timeout = timeout;
+        self.state.lock().lock_timeout = timeout;
     }
 
     /// Returns whether this node's catalog lease has expired while the session held advisory locks. Other sessions may
@@ -154,30 +154,30 @@ impl SessionAdvisoryLocks {
     }
 
     fn has_lost_locks(&self, state: &State) -> bool {
-        let is_still_held = || state.lapses == self.catalog.lapses() && self.catalog.holds();
-        !state.held.is_empty() && !is_still_held() && !self.plant.has(Planted::KeepLostLocks)
+        let is_still_held = || state.lease_expirations == self.catalog.lapses() && self.catalog.holds();
+        !state.held_locks.is_empty() && !is_still_held() && !self.injected_bug.has(Planted::KeepLostLocks)
     }
 
     pub(crate) fn holds_any(&self) -> bool {
-        !self.state.lock().held.is_empty()
+        !self.state.lock().held_locks.is_empty()
     }
 
     /// Returns the start timestamp of the helper transaction in which the session waits for advisory locks, if any.
-    pub(crate) fn owner(&self) -> Option<proto::Timestamp> {
-        self.state.lock().owner.as_ref().map(Txn::start_ts)
+    pub(crate) fn helper_start_ts(&self) -> Option<proto::Timestamp> {
+        self.state.lock().helper_txn.as_ref().map(Txn::start_ts)
     }
 
     /// Records that the session has begun the SQL transaction `txn`. The session waits for advisory locks in a separate
     /// helper transaction, and deadlock detection must treat both as one waiter.
     pub fn begins(&self, txn: &Txn) {
-        txn.pair_with(&self.paired_txns.owner);
-        self.paired_txns.transaction.set(txn.start_ts());
+        txn.pair_with(&self.paired_txns.helper_txn);
+        self.paired_txns.sql_txn.set(txn.start_ts());
     }
 
     /// Records that the session's SQL transaction has ended, so that deadlock detection stops linking it to the
     /// session's advisory locks.
     pub fn ends(&self) {
-        self.paired_txns.transaction.set(proto::Timestamp::ZERO);
+        self.paired_txns.sql_txn.set(proto::Timestamp::ZERO);
     }
 
     /// Takes a lock. Returns `false` if another session holds it and `request.wait` is false. Fails with 40P01 or 55P03
@@ -188,16 +188,16 @@ impl SessionAdvisoryLocks {
         let lapses = self.catalog.lapses();
         let (mode, on_locked) = {
             let mut state = self.state.lock();
-            if state.held.covers(name, shared) {
-                state.held.add(name, shared, scope);
+            if state.held_locks.covers(name, shared) {
+                state.held_locks.add(name, shared, scope);
                 return Ok(true);
             }
-            if state.held.len() >= MAX_LOCKS {
+            if state.held_locks.len() >= MAX_LOCKS {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("A session has at most {MAX_LOCKS} advisory locks; unlock some first.")));
             }
             let mode = if shared { RowLockMode::Share } else { RowLockMode::Update };
-            let on_locked = match (wait, state.timeout) {
+            let on_locked = match (wait, state.lock_timeout) {
                 (false, _) => OnLocked::Refuse,
                 (true, Some(limit)) => OnLocked::WaitFor(limit),
                 (true, None) => OnLocked::Wait,
@@ -217,15 +217,15 @@ impl SessionAdvisoryLocks {
             Err(kv::Error::RowLocked { .. }) if !wait => return Ok(false),
             Err(error) => return Err(error.into()),
         }
-        if !self.enter(&request).await? {
+        if !self.add_holder(&request).await? {
             return Ok(false);
         }
         let mut state = self.state.lock();
-        if state.held.is_empty() {
-            state.lapses = lapses;
+        if state.held_locks.is_empty() {
+            state.lease_expirations = lapses;
         }
-        state.held.add(name, shared, scope);
-        match state.lapses == self.catalog.lapses() {
+        state.held_locks.add(name, shared, scope);
+        match state.lease_expirations == self.catalog.lapses() {
             true => Ok(true),
             false => Err(SqlError::locks_lost()),
         }
@@ -233,9 +233,9 @@ impl SessionAdvisoryLocks {
 
     /// Releases one session-level hold of a lock. Returns `false` if the session has no such hold.
     pub async fn unlock(self: &Arc<Self>, name: Name, shared: bool) -> bool {
-        let Some(released) = self.state.lock().held.remove(name, shared) else { return false };
+        let Some(released) = self.state.lock().held_locks.remove(name, shared) else { return false };
         if released {
-            self.free(vec![name]);
+            self.release_in_background(vec![name]);
         }
         self.freed().await;
         true
@@ -243,36 +243,36 @@ impl SessionAdvisoryLocks {
 
     /// Releases all session-level locks.
     pub async fn unlock_all(self: &Arc<Self>) {
-        let released = self.state.lock().held.end_session();
-        self.free(released);
+        let released = self.state.lock().held_locks.end_session();
+        self.release_in_background(released);
         self.freed().await;
     }
 
     /// Returns how many transaction-level advisory locks have been taken so far. Passing this count to
     /// [`SessionAdvisoryLocks::end_since`] releases the locks taken later.
     pub fn place(&self) -> usize {
-        self.state.lock().held.place()
+        self.state.lock().held_locks.place()
     }
 
     /// Releases transaction-level advisory locks in the background, keeping only the oldest `place` ones. Called at
     /// ROLLBACK TO and at the end of a transaction.
     pub fn end_since(self: &Arc<Self>, place: usize) {
-        let released = self.state.lock().held.end_since(place);
-        self.free(released);
+        let released = self.state.lock().held_locks.end_since(place);
+        self.release_in_background(released);
     }
 
     /// Releases all locks in the background, at the end of the session.
     pub fn end(self: &Arc<Self>) {
         let released = {
             let mut state = self.state.lock();
-            [state.held.end_since(0), state.held.end_session()].concat()
+            [state.held_locks.end_since(0), state.held_locks.end_session()].concat()
         };
-        self.free(released);
+        self.release_in_background(released);
     }
 
     /// Waits until the background task that releases this session's advisory locks has finished.
     pub async fn freed(&self) {
-        let freeing = self.state.lock().freeing.clone();
+        let freeing = self.state.lock().release_task.clone();
         if let Some(freeing) = freeing {
             freeing.await;
         }
@@ -281,36 +281,36 @@ impl SessionAdvisoryLocks {
     /// Counts a new advisory lock request as in progress. Returns the helper transaction in which the request waits,
     /// and begins that transaction if necessary.
     async fn begin_request(&self) -> SqlResult<Txn> {
-        let known_owner = self.state.lock().owner.clone();
+        let known_owner = self.state.lock().helper_txn.clone();
         let begun = match known_owner {
             Some(owner) => owner,
             None => self.config.client.begin().await?,
         };
         let mut state = self.state.lock();
-        state.asking += 1;
-        let owner = state.owner.get_or_insert(begun);
-        owner.pair_with(&self.paired_txns.transaction);
-        self.paired_txns.owner.set(owner.start_ts());
+        state.pending_requests += 1;
+        let owner = state.helper_txn.get_or_insert(begun);
+        owner.pair_with(&self.paired_txns.sql_txn);
+        self.paired_txns.helper_txn.set(owner.start_ts());
         Ok(owner.clone())
     }
 
     fn own_holder(&self, shared: bool) -> Holder {
-        Holder { gateway: self.gateway, pid: self.pid, shared }
+        Holder { gateway: self.gateway_id, pid: self.pid, shared }
     }
 
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
     /// Returns `false` if it would have to wait and `request.wait` is false.
-    async fn enter(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
+    async fn add_holder(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
         let (me, key) = (self.own_holder(request.shared), request.name.holders(self.namespace));
-        let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
+        let until = self.state.lock().lock_timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
         loop {
             let txn = self.config.client.begin().await?;
-            let mut holders = read(&txn, &key).await?;
-            let trusting = self.plant.has(Planted::TrustQueue);
+            let mut holders = read_holders(&txn, &key).await?;
+            let trusting = self.injected_bug.has(Planted::TrustQueue);
             let against = holders.iter().filter(|holder| holder.excludes(&me) && !trusting);
             let against: Vec<Holder> = against.copied().collect();
-            let dead = self.dead(&against).await?;
+            let dead = self.dead_holders(&against).await?;
             if dead.len() < against.len() {
                 if !request.wait {
                     return Ok(false);
@@ -328,14 +328,14 @@ impl SessionAdvisoryLocks {
                     .with_hint(format!("An advisory lock is shared by at most {MAX_HOLDERS} sessions.")));
             }
             holders.push(me);
-            if write(txn, &[(key.clone(), holders)]).await? {
+            if commit_holders(txn, &[(key.clone(), holders)]).await? {
                 return Ok(true);
             }
         }
     }
 
     /// Returns those `holders` whose session has ended.
-    async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
+    async fn dead_holders(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
         let mut dead = Vec::new();
         if holders.is_empty() {
             return Ok(dead);
@@ -355,29 +355,29 @@ impl SessionAdvisoryLocks {
 
     /// Releases these advisory locks in a background task. A lock that the session still holds in shared mode is only
     /// downgraded.
-    fn free(self: &Arc<Self>, names: Vec<Name>) {
+    fn release_in_background(self: &Arc<Self>, names: Vec<Name>) {
         if names.is_empty() {
             return;
         }
         let mut state = self.state.lock();
-        let (before, this) = (state.freeing.take(), Arc::clone(self));
+        let (before, this) = (state.release_task.take(), Arc::clone(self));
         let freeing = async move {
             if let Some(before) = before {
                 before.await;
             }
-            this.leave(&names).await;
+            this.remove_holder(&names).await;
         };
         let freeing = freeing.boxed().shared();
-        state.freeing = Some(freeing.clone());
+        state.release_task = Some(freeing.clone());
         self.config.spawn.spawn(freeing.boxed());
     }
 
-    async fn leave(&self, names: &[Name]) {
+    async fn remove_holder(&self, names: &[Name]) {
         let (shared, free): (Vec<Name>, Vec<Name>) =
-            names.iter().partition(|name| self.state.lock().held.holds(**name));
+            names.iter().partition(|name| self.state.lock().held_locks.holds(**name));
         let mut pause = FIRST_PAUSE;
         for attempt in 1.. {
-            match self.try_leave(names, &shared).await {
+            match self.try_remove_holder(names, &shared).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) if attempt >= LEAVE_ATTEMPTS => {
@@ -389,27 +389,27 @@ impl SessionAdvisoryLocks {
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }
-        let owner = self.state.lock().owner.clone();
+        let owner = self.state.lock().helper_txn.clone();
         if let Some(owner) = owner {
             let queues = |names: Vec<Name>| Vec::from_iter(names.into_iter().map(|name| name.queue(self.namespace)));
             owner.give_up_rows(&queues(free)).await;
             owner.downgrade_rows(&queues(shared), RowLockMode::Share).await;
         }
         let mut state = self.state.lock();
-        if state.held.is_empty()
-            && state.asking == 0
-            && let Some(owner) = state.owner.take()
+        if state.held_locks.is_empty()
+            && state.pending_requests == 0
+            && let Some(owner) = state.helper_txn.take()
         {
-            self.paired_txns.owner.set(proto::Timestamp::ZERO);
+            self.paired_txns.helper_txn.set(proto::Timestamp::ZERO);
             owner.rollback();
         }
     }
 
-    async fn try_leave(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
+    async fn try_remove_holder(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
         let (txn, me) = (self.config.client.begin().await?, self.own_holder(true));
         let mut left = Vec::new();
         for name in names {
-            let mut holders = read(&txn, &name.holders(self.namespace)).await?;
+            let mut holders = read_holders(&txn, &name.holders(self.namespace)).await?;
             let before = holders.len();
             holders.retain(|holder| !holder.is(&me));
             if holders.len() < before {
@@ -417,7 +417,7 @@ impl SessionAdvisoryLocks {
                 left.push((name.holders(self.namespace), holders));
             }
         }
-        write(txn, &left).await
+        commit_holders(txn, &left).await
     }
 }
 
@@ -425,11 +425,11 @@ impl Drop for AcquireGuard<'_> {
     fn drop(&mut self) {
         let unwanted = {
             let mut state = self.advisory.state.lock();
-            state.asking -= 1;
-            !state.held.covers(self.name, self.shared)
+            state.pending_requests -= 1;
+            !state.held_locks.covers(self.name, self.shared)
         };
         if unwanted {
-            self.advisory.free(vec![self.name]);
+            self.advisory.release_in_background(vec![self.name]);
         }
     }
 }
@@ -440,14 +440,14 @@ impl fmt::Debug for SessionAdvisoryLocks {
     }
 }
 
-async fn read(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
+async fn read_holders(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
     let Some(record) = txn.get(key).await? else { return Ok(Vec::new()) };
     decode(record).ok_or_else(|| SqlError::new(SqlState::DATA_CORRUPTED, "the record of an advisory lock is damaged"))
 }
 
 /// Writes and commits the stored lists of advisory lock holders. Returns `false` on a write conflict or an unknown
 /// outcome; the caller then retries.
-async fn write(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
+async fn commit_holders(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
     for (key, holders) in records {
         match holders.is_empty() {
             true => txn.delete(key.clone())?,

@@ -57,7 +57,7 @@ pub fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
 
 /// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
 /// decides password expiry.
-pub(crate) fn proof(
+pub(crate) fn required_credential(
     roles: &Roles,
     trusting: bool,
     applicant: &LoginRequest<'_>,
@@ -85,18 +85,16 @@ pub(crate) fn proof(
         (Method::Trust | Method::Cert, ..) => Ok(RequiredCredential::None),
         (Method::Scram | Method::Md5, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
             .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
-        (Method::Scram | Method::Md5, ..) => Ok(password_of(roles, user, rule.method, now_us)),
+        (Method::Scram | Method::Md5, ..) => Ok(password_credential(roles, user, rule.method, now_us)),
     }
 }
 
-fn password_of(roles: &Roles, user: &str, method: Method, now_us: i64) -> RequiredCredential {
+fn password_credential(roles: &Roles, user: &str, method: Method, now_us: i64) -> RequiredCredential {
     let counts = |role: &&Role| role.valid_until_us.is_none_or(|until| until >= now_us);
     let stored = roles.named(user).filter(counts).and_then(|role| role.verifier.as_deref()).unwrap_or_default();
     match Md5Hash::parse(stored).filter(|_| method == Method::Md5) {
         Some(hash) => RequiredCredential::Md5Password(hash),
-        None => {
-            RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::of_nobody(user, &roles.secret)))
-        }
+        None => RequiredCredential::Password(stored.parse().unwrap_or_else(|_| Verifier::mock(user, &roles.secret))),
     }
 }
 
@@ -134,16 +132,19 @@ mod tests {
     fn an_md5_hash_counts_only_under_the_method_md5() {
         let (mut roles, hash) = (Roles::default(), Md5Hash::of("pencil", "postgres"));
         roles.all[0].verifier = Some(hash.clone().into_text());
-        assert_eq!(password_of(&roles, "postgres", Method::Md5, 0), RequiredCredential::Md5Password(hash.clone()));
-        let nobody = RequiredCredential::Password(Verifier::of_nobody("postgres", b""));
-        assert_eq!(password_of(&roles, "postgres", Method::Scram, 0), nobody);
+        assert_eq!(
+            password_credential(&roles, "postgres", Method::Md5, 0),
+            RequiredCredential::Md5Password(hash.clone())
+        );
+        let nobody = RequiredCredential::Password(Verifier::mock("postgres", b""));
+        assert_eq!(password_credential(&roles, "postgres", Method::Scram, 0), nobody);
         let response = postgres_protocol::authentication::md5_hash(b"postgres", b"pencil", [1, 2, 3, 4]);
         assert!(hash.accepts(&[1, 2, 3, 4], &response) && !hash.accepts(&[1, 2, 3, 5], &response));
     }
 
     #[test]
     fn strangers_have_a_salt_of_their_own() {
-        let nobody = |user| Verifier::of_nobody(user, b"known to the cluster");
+        let nobody = |user| Verifier::mock(user, b"known to the cluster");
         assert_eq!(nobody("ann"), nobody("ann"));
         assert_ne!(nobody("ann").salt, nobody("bob").salt);
     }
@@ -159,10 +160,10 @@ mod tests {
             certificate: None,
         };
         assert!(
-            proof(&roles, false, &applicant("postgres"), 5).is_err(),
+            required_credential(&roles, false, &applicant("postgres"), 5).is_err(),
             "only a trusting node admits without a password"
         );
-        let proof = |roles: &Roles, user, now_us| proof(roles, true, &applicant(user), now_us).unwrap();
+        let proof = |roles: &Roles, user, now_us| required_credential(roles, true, &applicant(user), now_us).unwrap();
         assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());
         roles.all[0].verifier = Some(PENCIL.to_owned());
@@ -170,7 +171,7 @@ mod tests {
         let password = RequiredCredential::Password(PENCIL.parse().unwrap());
         assert_eq!(proof(&roles, "postgres", 5), password);
         for (user, now_us) in [("postgres", 6), ("ann", 5)] {
-            assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::of_nobody(user, b"")));
+            assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::mock(user, b"")));
         }
         assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
         roles.all[0].can_login = false;

@@ -84,7 +84,7 @@ pub struct LoginRequest<'a> {
     pub certificate: Option<&'a str>,
 }
 
-fn invalid(message: impl Into<String>) -> BadRule {
+fn invalid_rule(message: impl Into<String>) -> BadRule {
     BadRule::Invalid(message.into())
 }
 
@@ -93,14 +93,15 @@ fn invalid(message: impl Into<String>) -> BadRule {
 pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
     let mut rules = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
-        let rule = fields(text).and_then(|fields| (!fields.is_empty()).then(|| Rule::parse(line, &fields)).transpose());
+        let rule =
+            split_fields(text).and_then(|fields| (!fields.is_empty()).then(|| Rule::parse(line, &fields)).transpose());
         rules.extend(rule.map_err(|error| (line, error))?);
     }
-    if rules.is_empty() { Err((1, invalid("the login rules contain no entries"))) } else { Ok(rules) }
+    if rules.is_empty() { Err((1, invalid_rule("the login rules contain no entries"))) } else { Ok(rules) }
 }
 
 /// Cuts a line at blanks into fields, and fields at commas into words.
-fn fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
+fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
     let (mut fields, mut list, mut word, mut in_quotes) = (Vec::new(), Vec::new(), None::<Word>, false);
     for letter in line.chars() {
         match letter {
@@ -115,13 +116,13 @@ fn fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
     }
     list.extend(word);
     fields.extend((!list.is_empty()).then_some(list));
-    if in_quotes { Err(invalid("a quoted name does not end")) } else { Ok(fields) }
+    if in_quotes { Err(invalid_rule("a quoted name does not end")) } else { Ok(fields) }
 }
 
-fn single(field: &[Word]) -> Result<&str, BadRule> {
+fn single_word(field: &[Word]) -> Result<&str, BadRule> {
     match field {
         [word] => Ok(&word.text),
-        _ => Err(invalid("only databases and roles can be lists")),
+        _ => Err(invalid_rule("only databases and roles can be lists")),
     }
 }
 
@@ -135,32 +136,32 @@ impl Rule {
     fn parse(line: usize, fields: &[Vec<Word>]) -> Result<Rule, BadRule> {
         let mut fields = fields.iter();
         let mut next =
-            |description: &str| fields.next().ok_or_else(|| invalid(format!("end-of-line before {description}")));
-        let tls = match single(next("connection type")?)? {
+            |description: &str| fields.next().ok_or_else(|| invalid_rule(format!("end-of-line before {description}")));
+        let tls = match single_word(next("connection type")?)? {
             "host" => None,
             "hostssl" => Some(true),
             "hostnossl" => Some(false),
             other @ ("local" | "hostgssenc" | "hostnogssenc") => {
                 return Err(BadRule::Unsupported(format!("the connection type {other}")));
             }
-            other => return Err(invalid(format!("invalid connection type \"{other}\""))),
+            other => return Err(invalid_rule(format!("invalid connection type \"{other}\""))),
         };
         let (databases, users) = (next("database specification")?.clone(), next("role specification")?.clone());
         if databases.iter().chain(&users).any(|word| word.keyword().starts_with(['@', '/'])) {
             return Err(BadRule::Unsupported("a file or a regular expression in a login rule".into()));
         }
-        let address = single(next("IP address specification")?)?;
-        let wrong = || invalid(format!("invalid address or mask in \"{address}\""));
+        let address = single_word(next("IP address specification")?)?;
+        let wrong = || invalid_rule(format!("invalid address or mask in \"{address}\""));
         let network = match address.parse::<IpAddr>() {
             _ if address == "all" => None,
             _ if address.contains('/') => Some(address.parse().map_err(|_| wrong())?),
             Ok(ip) => {
-                let mask = single(next("netmask specification")?)?.parse().map_err(|_| wrong())?;
+                let mask = single_word(next("netmask specification")?)?.parse().map_err(|_| wrong())?;
                 Some(IpNet::with_netmask(ip, mask).map_err(|_| wrong())?)
             }
             Err(_) => return Err(BadRule::Unsupported(format!("the host name \"{address}\" in a login rule"))),
         };
-        let method = match single(next("authentication method")?)? {
+        let method = match single_word(next("authentication method")?)? {
             "trust" => Method::Trust,
             "reject" => Method::Reject,
             "scram-sha-256" => Method::Scram,
@@ -169,7 +170,7 @@ impl Rule {
             other if OTHER_METHODS.contains(&other) => {
                 return Err(BadRule::Unsupported(format!("the authentication method {other}")));
             }
-            other => return Err(invalid(format!("invalid authentication method \"{other}\""))),
+            other => return Err(invalid_rule(format!("invalid authentication method \"{other}\""))),
         };
         let mut client_cert = (method == Method::Cert).then_some(ClientCert::VerifyFull);
         for option in fields.flatten() {
@@ -180,7 +181,7 @@ impl Rule {
             });
         }
         if client_cert.is_some() && tls != Some(true) {
-            return Err(invalid("client certificates can only be checked on hostssl connections"));
+            return Err(invalid_rule("client certificates can only be checked on hostssl connections"));
         }
         Ok(Rule { line, tls, databases, users, network, method, client_cert })
     }

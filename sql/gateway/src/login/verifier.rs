@@ -55,7 +55,7 @@ impl Verifier {
 
     /// Returns a mock verifier that no password matches. Like a real one, its salt is stable for a given `user` and
     /// `secret`. `secret` must be the same on all nodes and unknown outside the cluster.
-    pub(super) fn of_nobody(user: &str, secret: &[u8]) -> Verifier {
+    pub(super) fn mock(user: &str, secret: &[u8]) -> Verifier {
         let hash = |description: &str| {
             Sha256::new().chain_update(secret).chain_update(description).chain_update(user).finalize().to_vec()
         };

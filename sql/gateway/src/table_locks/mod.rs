@@ -78,18 +78,18 @@ const LOOK: Duration = Duration::from_millis(400);
 pub struct TableLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
-    me: SessionId,
+    session_id: SessionId,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     /// The held locks as (table id, mode), in acquisition order.
-    held: Vec<(u32, Mode)>,
+    held_locks: Vec<(u32, Mode)>,
     /// The sequence number of the session's last lock change, so that gateways can ignore outdated messages.
-    turn: u64,
+    change_seq: u64,
     /// The background task that is releasing table locks, if any. Later acquisitions and releases wait for it.
-    leaving: Option<Shared<BoxFuture<'static, ()>>>,
+    release_task: Option<Shared<BoxFuture<'static, ()>>>,
 }
 
 /// The options of a table lock request.
@@ -104,7 +104,7 @@ pub struct TableLockRequest {
 }
 
 impl TableLockRequest {
-    pub(crate) fn until(&self, clock: &dyn kv::Clock) -> Option<Instant> {
+    pub(crate) fn deadline(&self, clock: &dyn kv::Clock) -> Option<Instant> {
         self.timeout.map(|limit| clock.now() + limit)
     }
 
@@ -122,19 +122,19 @@ impl TableLockRequest {
 impl TableLocks {
     /// Creates the empty lock set of a new session.
     pub fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId) -> Arc<Self> {
-        Arc::new(TableLocks { config, catalog, me, state: Mutex::default() })
+        Arc::new(TableLocks { config, catalog, session_id: me, state: Mutex::default() })
     }
 
     /// Returns how many strong (DDL) locks the transaction has taken so far. Passing this count to
     /// [`TableLocks::end_since`] releases the locks taken later.
     pub fn place(&self) -> usize {
-        self.state.lock().held.len()
+        self.state.lock().held_locks.len()
     }
 
     /// Returns the session's id, and the ids of the tables on which its transaction holds DDL locks.
     pub fn held(&self) -> (SessionId, Vec<u32>) {
-        let tables = BTreeSet::from_iter(self.state.lock().held.iter().map(|(table, _)| *table));
-        (self.me, tables.into_iter().collect())
+        let tables = BTreeSet::from_iter(self.state.lock().held_locks.iter().map(|(table, _)| *table));
+        (self.session_id, tables.into_iter().collect())
     }
 
     fn modes(&self, table: u32) -> Modes {
@@ -143,11 +143,11 @@ impl TableLocks {
 
     /// Reads the stored list of a table's lock holders in a new transaction. On return, this gateway's catalog includes
     /// all schema changes of former holders.
-    async fn read(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
-        self.read_in(self.config.client.begin().await?, table).await
+    async fn read_holders(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
+        self.read_holders_in(self.config.client.begin().await?, table).await
     }
 
-    async fn read_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
+    async fn read_holders_in(&self, txn: Txn, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         let (holders, version) = catalog::store::table_lock_holders(&txn, table).await?;
         self.reach_version(version).await?;
         Ok((txn, holders))
@@ -171,12 +171,12 @@ impl TableLocks {
 
 impl State {
     fn modes(&self, table: u32) -> Modes {
-        Modes::of(self.held.iter().filter(|(candidate, _)| *candidate == table).map(|(_, mode)| *mode))
+        Modes::of(self.held_locks.iter().filter(|(candidate, _)| *candidate == table).map(|(_, mode)| *mode))
     }
 
-    fn next_turn(&mut self) -> u64 {
-        self.turn += 1;
-        self.turn
+    fn next_change_seq(&mut self) -> u64 {
+        self.change_seq += 1;
+        self.change_seq
     }
 }
 
@@ -193,7 +193,7 @@ pub fn not_available(table: &str) -> SqlError {
 
 /// Commits the stored list of a table's lock holders. Returns `false` on a write conflict or an unknown outcome; the
 /// caller then retries.
-async fn write(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
+async fn commit_holders(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
     table_locks::put(&txn, table, holders)?;
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),

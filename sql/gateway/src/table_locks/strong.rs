@@ -25,33 +25,35 @@ use proto::{
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
 };
 
-use super::{FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_LOCKS, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, write};
+use super::{
+    FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_LOCKS, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, commit_holders,
+};
 
 /// Guard for an acquisition in progress. Dropping it before the lock is granted undoes the acquisition.
 struct AcquireGuard<'a> {
     locks: &'a Arc<TableLocks>,
     table: u32,
-    taken: bool,
+    acquired: bool,
 }
 
 impl Drop for AcquireGuard<'_> {
     fn drop(&mut self) {
-        if !self.taken {
-            self.locks.give_back([self.table], None);
+        if !self.acquired {
+            self.locks.release_in_background([self.table], None);
         }
     }
 }
 
 /// The result of asking all gateways once to acknowledge a table lock.
-struct PollResult {
+struct AckRoundResult {
     /// Whether every gateway that may be alive has acknowledged.
-    done: bool,
+    all_acknowledged: bool,
     /// The start timestamps of the transactions that still hold conflicting locks on the table.
     in_the_way: Vec<Timestamp>,
 }
 
 /// How an attempt to take a lock has ended.
-enum Attempt {
+enum AttemptOutcome {
     Granted,
     /// The lock cannot be granted without waiting, and the request is NOWAIT.
     Unavailable,
@@ -83,18 +85,18 @@ impl TableLocks {
             if state.modes(table).cover(mode) {
                 return Ok(true);
             }
-            if state.held.len() >= MAX_LOCKS {
+            if state.held_locks.len() >= MAX_LOCKS {
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                     .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
             }
         }
-        let (until, place) = (request.until(&*self.config.clock), txn.lock_place());
+        let (until, place) = (request.deadline(&*self.config.clock), txn.lock_place());
         let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
         loop {
-            let deadlock = match self.attempt(txn, entering, fence, table, mode, (request, until)).await? {
-                Attempt::Granted => return Ok(true),
-                Attempt::Unavailable => return Ok(false),
-                Attempt::Deadlock(deadlock) => deadlock,
+            let deadlock = match self.try_acquire(txn, entering, fence, table, mode, (request, until)).await? {
+                AttemptOutcome::Granted => return Ok(true),
+                AttemptOutcome::Unavailable => return Ok(false),
+                AttemptOutcome::Deadlock(deadlock) => deadlock,
             };
             let count = yields.entry(deadlock.victim).or_default();
             *count += 1;
@@ -111,7 +113,7 @@ impl TableLocks {
     /// Makes one attempt to take a table lock: waits in the table's queue, adds the session to the stored list of
     /// holders, and waits until all gateways acknowledge the lock. If the lock is not granted, the last two steps are
     /// undone.
-    async fn attempt(
+    async fn try_acquire(
         self: &Arc<Self>,
         txn: &Txn,
         entering: Txn,
@@ -119,13 +121,13 @@ impl TableLocks {
         table: u32,
         mode: Mode,
         (request, until): (&TableLockRequest, Option<Instant>),
-    ) -> SqlResult<Attempt> {
+    ) -> SqlResult<AttemptOutcome> {
         let lapses = self.catalog.lapses();
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
-        let mut taking = AcquireGuard { locks: self, table, taken: false };
+        let mut taking = AcquireGuard { locks: self, table, acquired: false };
         let (queued, early) = join(
             txn.lock_rows(&[record::queue_key(table)], &request.row_lock(row_mode)),
-            self.read_in(entering, table),
+            self.read_holders_in(entering, table),
         )
         .await;
         // The list of lock holders was read while queueing. If it was empty, save a second read. That is safe, because
@@ -133,32 +135,32 @@ impl TableLocks {
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
-            Err(kv::Error::RowLocked { .. }) if !request.wait => return Ok(Attempt::Unavailable),
+            Err(kv::Error::RowLocked { .. }) if !request.wait => return Ok(AttemptOutcome::Unavailable),
             Err(error) => return Err(error.into()),
         }
         let modes = self.modes(table).with(mode);
-        let me = Holder { session: self.me, turn: self.state.lock().next_turn(), modes };
-        if !self.enter(table, early, me, mode, request, until).await? {
-            return Ok(Attempt::Unavailable);
+        let me = Holder { session: self.session_id, turn: self.state.lock().next_change_seq(), modes };
+        if !self.add_holder(table, early, me, mode, request, until).await? {
+            return Ok(AttemptOutcome::Unavailable);
         }
-        match self.call_back(txn, table, me, mode, request, until).await? {
-            Attempt::Granted => {}
+        match self.announce_lock(txn, table, me, mode, request, until).await? {
+            AttemptOutcome::Granted => {}
             other => return Ok(other),
         }
         fence.hold(table, mode);
-        self.state.lock().held.push((table, mode));
-        taking.taken = true;
+        self.state.lock().held_locks.push((table, mode));
+        taking.acquired = true;
         // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
         // expires later, `SchemaFence` aborts the transaction.
         match self.catalog.lapses() == lapses && self.catalog.holds() {
-            true => Ok(Attempt::Granted),
+            true => Ok(AttemptOutcome::Granted),
             false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
         }
     }
 
     /// Adds the session to a table's stored list of lock holders once no live holder conflicts with `mode`. `early` is
     /// an earlier read of that list, for the first attempt.
-    async fn enter(
+    async fn add_holder(
         &self,
         table: u32,
         mut early: Option<(Txn, Vec<Holder>)>,
@@ -171,28 +173,28 @@ impl TableLocks {
         loop {
             let (txn, mut holders) = match early.take() {
                 Some(read) => read,
-                None => self.read(table).await?,
+                None => self.read_holders(table).await?,
             };
-            let against = holders.iter().filter(|other| other.session != self.me && other.modes.exclude(mode));
+            let against = holders.iter().filter(|other| other.session != self.session_id && other.modes.exclude(mode));
             let against: Vec<Holder> = against.copied().collect();
-            let dead = self.dead(&against).await?;
+            let dead = self.dead_holders(&against).await?;
             if dead.len() < against.len() {
                 if !request.wait {
                     return Ok(false);
                 }
-                self.pause(&mut pause, until).await?;
+                self.back_off(&mut pause, until).await?;
                 continue;
             }
-            holders.retain(|other| other.session != self.me && !dead.contains(other));
+            holders.retain(|other| other.session != self.session_id && !dead.contains(other));
             holders.push(me);
-            if write(txn, table, &holders).await? {
+            if commit_holders(txn, table, &holders).await? {
                 self.clean_up_dead_holders(table, dead).await?;
                 return Ok(true);
             }
         }
     }
 
-    async fn pause(&self, pause: &mut std::time::Duration, until: Option<Instant>) -> SqlResult<()> {
+    async fn back_off(&self, pause: &mut std::time::Duration, until: Option<Instant>) -> SqlResult<()> {
         if until.is_some_and(|until| self.config.clock.now() >= until) {
             return Err(kv::Error::LockTimeout.into());
         }
@@ -202,7 +204,7 @@ impl TableLocks {
     }
 
     /// Returns the lock holders whose sessions have ended, and so can no longer commit.
-    pub(super) async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
+    pub(super) async fn dead_holders(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
         let mut dead = Vec::new();
         if holders.is_empty() {
             return Ok(dead);
@@ -233,15 +235,15 @@ impl TableLocks {
         if dead.is_empty() {
             return Ok(());
         }
-        self.read(table).await?;
+        self.read_holders(table).await?;
         for holder in dead {
-            self.spread(table, Holder { modes: Modes::default(), ..holder });
+            self.broadcast_modes(table, Holder { modes: Modes::default(), ..holder });
         }
         Ok(())
     }
 
     /// Announces the table lock to all gateways, repeatedly, until every live one has acknowledged it.
-    async fn call_back(
+    async fn announce_lock(
         &self,
         txn: &Txn,
         table: u32,
@@ -249,20 +251,20 @@ impl TableLocks {
         mode: Mode,
         request: &TableLockRequest,
         until: Option<Instant>,
-    ) -> SqlResult<Attempt> {
+    ) -> SqlResult<AttemptOutcome> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
         let (mut poll_interval, mut in_the_way) = (FIRST_LOOK, Vec::new());
         loop {
             let began = clock.now();
-            let call_back = self.ask_gateways(table, me, mode, poll_interval, &mut acknowledged);
-            let round = match self.unless_ended(call_back, txn, table, &in_the_way, request, until).await {
+            let call_back = self.request_acks(table, me, mode, poll_interval, &mut acknowledged);
+            let round = match self.await_ack_round(call_back, txn, table, &in_the_way, request, until).await {
                 Ok(round) => round?,
-                Err(kv::Error::Deadlock(deadlock)) => return Ok(Attempt::Deadlock(deadlock)),
+                Err(kv::Error::Deadlock(deadlock)) => return Ok(AttemptOutcome::Deadlock(deadlock)),
                 Err(error) => return Err(error.into()),
             };
-            if round.done || !request.wait {
-                return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
+            if round.all_acknowledged || !request.wait {
+                return Ok(if round.all_acknowledged { AttemptOutcome::Granted } else { AttemptOutcome::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
                 // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
@@ -274,15 +276,15 @@ impl TableLocks {
 
     /// Waits for `round`, one round of asking all nodes to acknowledge the table lock. Fails early at the lock timeout,
     /// or if `txn` deadlocks with `in_the_way`, the transactions that hold conflicting locks.
-    async fn unless_ended(
+    async fn await_ack_round(
         &self,
-        round: impl Future<Output = SqlResult<PollResult>>,
+        round: impl Future<Output = SqlResult<AckRoundResult>>,
         txn: &Txn,
         table: u32,
         in_the_way: &[Timestamp],
         request: &TableLockRequest,
         until: Option<Instant>,
-    ) -> Result<SqlResult<PollResult>, kv::Error> {
+    ) -> Result<SqlResult<AckRoundResult>, kv::Error> {
         let (clock, key) = (&self.config.clock, record::queue_key(table));
         let behind = async {
             match in_the_way.is_empty() {
@@ -304,30 +306,32 @@ impl TableLocks {
         }
     }
 
-    async fn ask_gateways(
+    async fn request_acks(
         &self,
         table: u32,
         me: Holder,
         mode: Mode,
         poll_interval: std::time::Duration,
         acknowledged: &mut BTreeSet<u64>,
-    ) -> SqlResult<PollResult> {
+    ) -> SqlResult<AckRoundResult> {
         let request = CallBackRequest {
             table,
-            gateway_id: self.me.gateway,
-            pid: self.me.pid,
+            gateway_id: self.session_id.gateway,
+            pid: self.session_id.pid,
             modes: me.modes.bits().into(),
             turn: me.turn,
             wait_ms: poll_interval.as_millis() as u64,
         };
         let local_answer = async {
             let uses = self.catalog.called_back(table, me, poll_interval).await;
-            GatewayResponse { gateway_id: self.me.gateway, uses, ..GatewayResponse::default() }
+            GatewayResponse { gateway_id: self.session_id.gateway, uses, ..GatewayResponse::default() }
         };
         let live = self.config.pd.live_gateways();
         let (answers, live, local_answer) = join3(self.config.client.call_back(request), live, local_answer).await;
         let mut in_the_way = Vec::new();
-        for answer in answers?.into_iter().filter(|answer| answer.gateway_id != self.me.gateway).chain([local_answer]) {
+        for answer in
+            answers?.into_iter().filter(|answer| answer.gateway_id != self.session_id.gateway).chain([local_answer])
+        {
             let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
             let against: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
             if against.is_empty() {
@@ -336,13 +340,13 @@ impl TableLocks {
             in_the_way
                 .extend(against.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)));
         }
-        Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
+        Ok(AckRoundResult { all_acknowledged: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
     /// Detaches from `txn` the row locks that serve as its table locks' wait queues. They then outlast the commit, and
     /// keep waiters blocked until [`TableLocks::end`]. Returns `None` if there are no table locks.
     pub fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
-        let held_locks = &self.state.lock().held;
+        let held_locks = &self.state.lock().held_locks;
         let queues: Vec<Bytes> = held_locks.iter().map(|(table, _)| record::queue_key(*table)).collect();
         (!queues.is_empty()).then(|| txn.detach_rows(&queues))
     }
@@ -350,35 +354,35 @@ impl TableLocks {
     /// Releases all table locks of an ended transaction in the background. Then releases `queues`, the row locks on
     /// which other sessions wait for those tables.
     pub fn end(self: &Arc<Self>, queues: Option<DetachedRows>) {
-        self.give_back(self.held_since(0), queues);
+        self.release_in_background(self.split_off_locks(0), queues);
     }
 
     /// Releases the table locks after a schema change was committed and published. The commit has already removed the
     /// stored lock records, so this only notifies the nodes and wakes the waiting sessions.
     pub fn end_published(&self, queues: Option<DetachedRows>) {
-        for table in self.held_since(0) {
-            let turn = self.state.lock().next_turn();
-            self.lower(table, Holder { session: self.me, turn, modes: Modes::default() });
+        for table in self.split_off_locks(0) {
+            let turn = self.state.lock().next_change_seq();
+            self.downgrade_barrier(table, Holder { session: self.session_id, turn, modes: Modes::default() });
         }
         drop(queues);
     }
 
     /// Releases the table locks taken since a savepoint, in the background. `place` is the number of locks to keep.
     pub fn end_since(self: &Arc<Self>, place: usize) {
-        self.give_back(self.held_since(place), None);
+        self.release_in_background(self.split_off_locks(place), None);
     }
 
     /// Truncates the session's list of table locks to its first `place` entries. Returns the tables of the removed
     /// ones.
-    fn held_since(&self, place: usize) -> BTreeSet<u32> {
+    fn split_off_locks(&self, place: usize) -> BTreeSet<u32> {
         let mut state = self.state.lock();
-        let place = place.min(state.held.len());
-        state.held.split_off(place).into_iter().map(|(table, _)| table).collect()
+        let place = place.min(state.held_locks.len());
+        state.held_locks.split_off(place).into_iter().map(|(table, _)| table).collect()
     }
 
     /// Waits until the background task that releases this session's table locks has finished.
     pub async fn left(&self) {
-        let leaving = self.state.lock().leaving.clone();
+        let leaving = self.state.lock().release_task.clone();
         if let Some(leaving) = leaving {
             leaving.await;
         }
@@ -386,18 +390,18 @@ impl TableLocks {
 
     /// Releases or downgrades the locks on `tables` in the background, so that the stored lists of holders show only
     /// the modes that the session still holds.
-    fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
+    fn release_in_background(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
         let tables: Vec<u32> = tables.into_iter().collect();
         if tables.is_empty() {
             return;
         }
         let mut state = self.state.lock();
-        let (before, this) = (state.leaving.take(), Arc::clone(self));
+        let (before, this) = (state.release_task.take(), Arc::clone(self));
         let left: Vec<(u32, Holder)> = tables
             .into_iter()
             .map(|table| {
-                let turn = state.next_turn();
-                (table, Holder { session: self.me, turn, modes: state.modes(table) })
+                let turn = state.next_change_seq();
+                (table, Holder { session: self.session_id, turn, modes: state.modes(table) })
             })
             .collect();
         let leaving = async move {
@@ -408,7 +412,7 @@ impl TableLocks {
             drop(queues);
         };
         let leaving = leaving.boxed().shared();
-        state.leaving = Some(leaving.clone());
+        state.release_task = Some(leaving.clone());
         self.config.spawn.spawn(leaving.boxed());
     }
 
@@ -417,7 +421,7 @@ impl TableLocks {
     async fn release_to_modes(self: &Arc<Self>, table: u32, holder: Holder) {
         let mut pause = FIRST_PAUSE;
         loop {
-            match self.try_leave(table, holder).await {
+            match self.try_update_holder(table, holder).await {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) => tracing::debug!(table, %error, "a table lock is not given back yet"),
@@ -425,30 +429,30 @@ impl TableLocks {
             self.config.clock.sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }
-        self.lower(table, holder);
+        self.downgrade_barrier(table, holder);
     }
 
-    fn lower(&self, table: u32, holder: Holder) {
+    fn downgrade_barrier(&self, table: u32, holder: Holder) {
         self.catalog.barriers().set(table, holder);
-        self.spread(table, holder);
+        self.broadcast_modes(table, holder);
     }
 
-    async fn try_leave(&self, table: u32, holder: Holder) -> SqlResult<bool> {
-        let (txn, mut holders) = self.read(table).await?;
+    async fn try_update_holder(&self, table: u32, holder: Holder) -> SqlResult<bool> {
+        let (txn, mut holders) = self.read_holders(table).await?;
         let before = holders.len();
-        holders.retain(|candidate| candidate.session != self.me);
+        holders.retain(|candidate| candidate.session != self.session_id);
         if holders.len() == before {
             return Ok(true);
         }
         if !holder.modes.is_empty() {
             holders.push(holder);
         }
-        write(txn, table, &holders).await
+        commit_holders(txn, table, &holders).await
     }
 
     /// Sends a holder's new lock modes to the other gateways, in the background. A gateway that misses this finds out
     /// by polling the stored holder list.
-    fn spread(&self, table: u32, holder: Holder) {
+    fn broadcast_modes(&self, table: u32, holder: Holder) {
         let client = self.config.client.clone();
         let SessionId { gateway, pid } = holder.session;
         let modes = holder.modes.bits().into();

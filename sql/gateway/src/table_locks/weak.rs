@@ -36,14 +36,14 @@ impl TableLocks {
     /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
     pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<bool> {
         if !lock_options.wait {
-            self.lower_stale_barriers(request, false).await?;
-            return Ok(!self.is_stopped(request));
+            self.remove_stale_barriers(request, false).await?;
+            return Ok(!self.is_blocked(request));
         }
         let key = [record::queue_key(request.table)];
         let row_mode =
             if request.mode == Mode::RowExclusive { RowLockMode::NoKeyUpdate } else { RowLockMode::KeyShare };
         let lock = lock_options.row_lock(row_mode);
-        let mut lowered = pin!(self.lowered(request, lock_options));
+        let mut lowered = pin!(self.wait_for_barrier(request, lock_options));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
             // Getting to the head of the wait queue does not prove that the table is free, because a leader change can
@@ -57,19 +57,19 @@ impl TableLocks {
         waited.map(|()| true)
     }
 
-    fn is_stopped(&self, WeakLockRequest { table, mode, held }: WeakLockRequest) -> bool {
-        self.catalog.barriers().stop(table, mode, held, self.me)
+    fn is_blocked(&self, WeakLockRequest { table, mode, held }: WeakLockRequest) -> bool {
+        self.catalog.barriers().stop(table, mode, held, self.session_id)
     }
 
     /// Waits until this gateway learns that the blocking DDL lock is released. Also polls the stored list of holders,
     /// in case the release message was lost.
-    async fn lowered(&self, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<()> {
-        let until = lock_options.until(&*self.config.clock);
+    async fn wait_for_barrier(&self, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<()> {
+        let until = lock_options.deadline(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
         let mut pause = MAX_PAUSE;
         loop {
             let lowered = pin!(barriers.lowered());
-            if !self.is_stopped(request) {
+            if !self.is_blocked(request) {
                 return Ok(());
             }
             let left = until.map_or(pause, |until| until.since(clock.now()));
@@ -82,30 +82,30 @@ impl TableLocks {
             pause = IDLE_PAUSE;
             if let Some(check_count) = barriers.claim_look(request.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
-                self.lower_stale_barriers(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
+                self.remove_stale_barriers(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
             }
         }
     }
 
     /// Lowers this node's barriers (in-memory copies of DDL locks) on the table if their session is no longer in the
     /// stored list of holders. With `thorough`, also lowers those whose session has died.
-    async fn lower_stale_barriers(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
+    async fn remove_stale_barriers(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
         let seen = self.catalog.barriers().on(request.table);
-        let against = seen.iter().filter(|holder| holder.session != self.me);
+        let against = seen.iter().filter(|holder| holder.session != self.session_id);
         let against: Vec<Holder> = against.copied().collect();
         if against.is_empty() {
             return Ok(());
         }
-        let (_, record) = self.read(request.table).await?;
+        let (_, record) = self.read_holders(request.table).await?;
         let is_still_holder = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
         let (stand, mut departed): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(is_still_holder);
         if thorough {
-            departed.extend(self.dead(&stand).await?);
+            departed.extend(self.dead_holders(&stand).await?);
             // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
             // schema change just before it died.
-            self.read(request.table).await?;
+            self.read_holders(request.table).await?;
         }
         self.catalog.barriers().lower(request.table, &departed);
         Ok(())

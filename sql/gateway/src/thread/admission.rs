@@ -17,7 +17,7 @@ use futures::channel::oneshot;
 use kv::{Clock, Instant};
 use parking_lot::Mutex;
 
-use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
+use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SchedTimes};
 
 /// How often a thread that waits for a CPU slot wakes up to reclaim slots that others have held for too long.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
@@ -45,11 +45,11 @@ pub struct ThreadControl {
 pub struct Admission {
     clock: Arc<dyn Clock>,
     threads: ThreadControl,
-    queue: Mutex<RunQueue<oneshot::Sender<Slot>>>,
+    queue: Mutex<RunQueue<oneshot::Sender<CpuSlot>>>,
 }
 
 /// A CPU slot: a session thread's permission to compute, until it is dropped.
-pub(super) struct Slot {
+pub(super) struct CpuSlot {
     admission: &'static Admission,
     number: u64,
 }
@@ -62,11 +62,11 @@ impl Admission {
     }
 
     /// Waits for a CPU slot, which permits the thread to compute.
-    pub(super) async fn acquire(&'static self, priority: Priority) -> Slot {
+    pub(super) async fn acquire(&'static self, priority: Priority) -> CpuSlot {
         let mut granted = {
             let (now, mut queue) = (self.clock.now(), self.queue.lock());
             if let Some(number) = queue.try_acquire(priority, now) {
-                return Slot { admission: self, number };
+                return CpuSlot { admission: self, number };
             }
             let (sender, granted) = oneshot::channel();
             queue.push(priority, sender, now);
@@ -91,13 +91,13 @@ impl Admission {
             drop(queue);
             match waiter.is_canceled() {
                 true => freed = Some(number),
-                false => drop(waiter.send(Slot { admission: self, number })),
+                false => drop(waiter.send(CpuSlot { admission: self, number })),
             }
         }
     }
 }
 
-impl Drop for Slot {
+impl Drop for CpuSlot {
     fn drop(&mut self) {
         self.admission.dispatch(Some(self.number));
     }
@@ -107,62 +107,62 @@ impl Drop for Slot {
 struct CpuUsage {
     admission: &'static Admission,
     /// The CPU slot that the thread holds, and when it was granted.
-    slot: Option<(Slot, Instant)>,
+    slot: Option<(CpuSlot, Instant)>,
     /// How much of the current time slice was used before the thread last waited.
-    time: Duration,
+    slice_time_used: Duration,
     /// The thread's CPU time when the statement's first time slice ended. Later slices are counted in CPU time from
     /// here, so that a thread is not charged for waiting for a core.
     cpu_time: Option<Duration>,
     /// The number of time slices that the statement has used beyond its first. Above 0, the statement is long-running.
-    slices: u8,
+    extra_slices: u8,
     checks: u32,
     /// The thread's total CPU time and time spent waiting for a core, as of the end of its last time slice. Only
     /// tracked for a long-running statement.
-    counted: Option<SliceTimes>,
+    last_slice_times: Option<SchedTimes>,
     /// A pause to take after the thread gets its next CPU slot, which throttles a long statement.
-    pause: Duration,
+    throttle_pause: Duration,
 }
 
 impl CpuUsage {
-    fn of_short(admission: &'static Admission) -> Self {
+    fn for_short_statement(admission: &'static Admission) -> Self {
         (admission.threads.runs_short)();
         CpuUsage {
             admission,
             slot: None,
-            time: Duration::ZERO,
+            slice_time_used: Duration::ZERO,
             cpu_time: None,
-            slices: 0,
+            extra_slices: 0,
             checks: 0,
-            counted: None,
-            pause: Duration::ZERO,
+            last_slice_times: None,
+            throttle_pause: Duration::ZERO,
         }
     }
 
     /// Returns the priority with which the thread requests its next CPU slot.
     fn next_priority(&mut self) -> Priority {
-        let was_long = self.slices > 0;
-        match self.time < SLICE {
+        let was_long = self.extra_slices > 0;
+        match self.slice_time_used < SLICE {
             true if was_long => return Priority::ResumeLong,
-            true if self.time.is_zero() => return Priority::Start,
+            true if self.slice_time_used.is_zero() => return Priority::Start,
             true => return Priority::Resume,
-            false => self.time = Duration::ZERO,
+            false => self.slice_time_used = Duration::ZERO,
         }
         let now = (self.admission.threads.cpu_time)();
         let used = now - *self.cpu_time.get_or_insert(now) + SLICE / 2;
-        self.slices = u8::try_from(used.as_micros() / SLICE.as_micros()).unwrap_or(u8::MAX);
-        if self.slices > 0 && !was_long {
+        self.extra_slices = u8::try_from(used.as_micros() / SLICE.as_micros()).unwrap_or(u8::MAX);
+        if self.extra_slices > 0 && !was_long {
             (self.admission.threads.runs_long)();
         }
-        if self.slices == 0 {
+        if self.extra_slices == 0 {
             return Priority::Start;
         }
-        let total = SliceTimes { ran: now, waited: (self.admission.threads.run_delay)() };
-        if let Some(before) = self.counted.replace(total) {
-            let times = SliceTimes { ran: total.ran - before.ran, waited: total.waited.saturating_sub(before.waited) };
+        let total = SchedTimes { ran: now, waited: (self.admission.threads.run_delay)() };
+        if let Some(before) = self.last_slice_times.replace(total) {
+            let times = SchedTimes { ran: total.ran - before.ran, waited: total.waited.saturating_sub(before.waited) };
             let (saw_short, now) = (SAW_SHORT.swap(false, Relaxed), self.admission.clock.now());
-            self.pause = self.admission.queue.lock().end_long_slice(times, saw_short, now);
+            self.throttle_pause = self.admission.queue.lock().end_long_slice(times, saw_short, now);
         }
-        Priority::Expired(self.slices)
+        Priority::Expired(self.extra_slices)
     }
 }
 
@@ -176,10 +176,10 @@ fn with_usage<T>(change: impl FnOnce(&mut CpuUsage) -> T) -> Option<T> {
 }
 
 /// Gives a CPU slot to the calling thread, which is under admission control from then on.
-pub(super) fn occupy(slot: Slot) {
+pub(super) fn assign_slot(slot: CpuSlot) {
     let admission = slot.admission;
     USAGE.with_borrow_mut(|usage| {
-        let usage = usage.get_or_insert_with(|| CpuUsage::of_short(admission));
+        let usage = usage.get_or_insert_with(|| CpuUsage::for_short_statement(admission));
         usage.slot = Some((slot, admission.clock.now()));
     });
 }
@@ -190,7 +190,7 @@ pub(crate) fn is_slice_over() -> bool {
         let Some((_, since)) = &usage.slot else { return true };
         usage.checks = usage.checks.wrapping_add(1);
         usage.checks.is_multiple_of(CHECKS_PER_READING)
-            && usage.time + usage.admission.clock.now().since(*since) >= SLICE
+            && usage.slice_time_used + usage.admission.clock.now().since(*since) >= SLICE
     });
     is_over == Some(true)
 }
@@ -198,26 +198,26 @@ pub(crate) fn is_slice_over() -> bool {
 /// Gives up the thread's CPU slot, and waits for the next one.
 pub(crate) async fn next_slice() {
     end_slice();
-    let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.pause)));
+    let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.throttle_pause)));
     if let Some((admission, priority, pause)) = next {
         let slot = admission.acquire(priority).await;
         if !pause.is_zero() {
             admission.clock.sleep(pause).await;
         }
-        occupy(slot);
+        assign_slot(slot);
     }
 }
 
 /// Returns whether the thread has yet to get its first CPU slot since the session last sent ReadyForQuery.
 pub(super) fn needs_first_slot() -> bool {
-    with_usage(|usage| usage.slot.is_none() && usage.time.is_zero()) == Some(true)
+    with_usage(|usage| usage.slot.is_none() && usage.slice_time_used.is_zero()) == Some(true)
 }
 
 /// Releases the thread's CPU slot. Call it before the thread blocks.
 pub fn end_slice() {
     with_usage(|usage| {
         if let Some((_slot, since)) = usage.slot.take() {
-            usage.time += usage.admission.clock.now().since(since);
+            usage.slice_time_used += usage.admission.clock.now().since(since);
         }
     });
 }
@@ -225,11 +225,11 @@ pub fn end_slice() {
 /// Resets the thread's CPU usage, so that its next statement starts with the priority of a short-running one.
 pub(super) fn reset_usage() {
     // Load before storing, to avoid needless writes to a shared cache line.
-    if !SAW_SHORT.load(Relaxed) && with_usage(|usage| usage.slices).is_none_or(|slices| slices == 0) {
+    if !SAW_SHORT.load(Relaxed) && with_usage(|usage| usage.extra_slices).is_none_or(|slices| slices == 0) {
         SAW_SHORT.store(true, Relaxed);
     }
-    with_usage(|usage| match usage.slices {
-        0 => (usage.slot, usage.time, usage.cpu_time, usage.checks) = (None, Duration::ZERO, None, 0),
-        _ => *usage = CpuUsage::of_short(usage.admission),
+    with_usage(|usage| match usage.extra_slices {
+        0 => (usage.slot, usage.slice_time_used, usage.cpu_time, usage.checks) = (None, Duration::ZERO, None, 0),
+        _ => *usage = CpuUsage::for_short_statement(usage.admission),
     });
 }

@@ -34,7 +34,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// How long a thread has run on a core and waited for one during some period, as the kernel reports it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SliceTimes {
+pub(super) struct SchedTimes {
     pub ran: Duration,
     /// The time spent waiting for a core.
     pub waited: Duration,
@@ -62,7 +62,7 @@ impl Priority {
 /// A CPU slot in use.
 struct SlotHolder {
     slot: u64,
-    since: Instant,
+    granted_at: Instant,
     is_long: bool,
 }
 
@@ -71,9 +71,9 @@ pub(super) struct RunQueue<W> {
     cores: usize,
     /// The slots in use, in the order in which they were granted.
     holders: VecDeque<SlotHolder>,
-    grants: u64,
+    grant_count: u64,
     /// The waiting threads by priority, each with its arrival time. No list is empty.
-    levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
+    waiters_by_priority: BTreeMap<Priority, VecDeque<(Instant, W)>>,
     /// When the last anti-starvation grant was made. At fixed intervals, one CPU slot may go to a low-priority thread.
     extra_turn_at: Instant,
     /// Whether the next anti-starvation grant goes to the longest waiter. Only every second one does. On a slow machine
@@ -83,7 +83,7 @@ pub(super) struct RunQueue<W> {
     /// so that a statement that arrives after a burst need not wait for the whole burst.
     takes_newest: bool,
     /// How long the long-running statements have recently run and waited for a core, as exponentially decaying sums.
-    recent: SliceTimes,
+    recent_times: SchedTimes,
     /// Long statements may be throttled until this time, because a short statement has run recently.
     has_short_until: Instant,
     /// Whether the process gets too little CPU from the OS. Long-running statements then run one at a time.
@@ -98,12 +98,12 @@ impl<W> RunQueue<W> {
         RunQueue {
             cores,
             holders,
-            grants: 0,
-            levels,
+            grant_count: 0,
+            waiters_by_priority: levels,
             extra_turn_at,
             takes_oldest,
             takes_newest,
-            recent,
+            recent_times: recent,
             has_short_until,
             is_yielding,
         }
@@ -111,28 +111,34 @@ impl<W> RunQueue<W> {
 
     /// Records that a long-running statement has finished a time slice. Returns how long it must pause before the next
     /// one. `saw_short` is true if a short statement has ended since the last call.
-    pub fn end_long_slice(&mut self, times: SliceTimes, saw_short: bool, now: Instant) -> Duration {
-        self.recent =
-            SliceTimes { ran: self.recent.ran * 7 / 8 + times.ran, waited: self.recent.waited * 7 / 8 + times.waited };
+    pub fn end_long_slice(&mut self, times: SchedTimes, saw_short: bool, now: Instant) -> Duration {
+        self.recent_times = SchedTimes {
+            ran: self.recent_times.ran * 7 / 8 + times.ran,
+            waited: self.recent_times.waited * 7 / 8 + times.waited,
+        };
         if saw_short {
             self.has_short_until = now + YIELD_FOR;
         }
         // Hysteresis: throttling itself shortens the waits for a core, so it ends only at a lower threshold.
         let threshold = if self.is_yielding { STARVED_WAIT_PER_RUN / 2 } else { STARVED_WAIT_PER_RUN };
-        self.is_yielding = now < self.has_short_until && self.recent.waited > self.recent.ran * threshold;
+        self.is_yielding = now < self.has_short_until && self.recent_times.waited > self.recent_times.ran * threshold;
         if self.is_yielding { times.waited.min(MAX_PAUSE) } else { Duration::ZERO }
     }
 
     /// Grants a CPU slot without waiting, and returns its number. Returns `None` if no slot is free, or if a waiter of
     /// the same or a higher priority could take it.
     pub fn try_acquire(&mut self, priority: Priority, now: Instant) -> Option<u64> {
-        let is_first = self.levels.range(..=priority).all(|(urgent, _)| !self.has_room(*urgent, false));
-        (is_first && self.has_room(priority, false)).then(|| self.grant(priority, now))
+        let is_first =
+            self.waiters_by_priority.range(..=priority).all(|(urgent, _)| !self.has_free_slot(*urgent, false));
+        (is_first && self.has_free_slot(priority, false)).then(|| self.grant(priority, now))
     }
 
     /// Adds a waiter.
     pub fn push(&mut self, priority: Priority, waiter: W, now: Instant) {
-        self.levels.entry(priority.min(Priority::Expired(MAX_COUNTED_SLICES))).or_default().push_back((now, waiter));
+        self.waiters_by_priority
+            .entry(priority.min(Priority::Expired(MAX_COUNTED_SLICES)))
+            .or_default()
+            .push_back((now, waiter));
     }
 
     /// Frees a slot, unless it was already reclaimed after [`MAX_HOLD`].
@@ -144,12 +150,13 @@ impl<W> RunQueue<W> {
 
     /// Grants a CPU slot to the next waiting thread that may run. Returns that waiter and the slot's number.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
-        while self.holders.pop_front_if(|holder| now.since(holder.since) >= MAX_HOLD).is_some() {}
+        while self.holders.pop_front_if(|holder| now.since(holder.granted_at) >= MAX_HOLD).is_some() {}
         // At fixed intervals, grant one slot with relaxed priority rules, so that short statements cannot starve long
         // ones.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
         let is_by_age = is_due && self.takes_oldest;
-        let mut eligible = self.levels.iter().filter(|(priority, _)| self.has_room(**priority, is_due));
+        let mut eligible =
+            self.waiters_by_priority.iter().filter(|(priority, _)| self.has_free_slot(**priority, is_due));
         let priority = match is_by_age {
             true => *eligible.min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0,
             false => *eligible.next()?.0,
@@ -158,16 +165,16 @@ impl<W> RunQueue<W> {
             (self.extra_turn_at, self.takes_oldest) = (now, !is_by_age);
         }
         let alternates = !is_by_age && (Priority::Start..Priority::Expired(MAX_COUNTED_SLICES)).contains(&priority);
-        let level = self.levels.get_mut(&priority)?;
+        let level = self.waiters_by_priority.get_mut(&priority)?;
         let (_, waiter) = if alternates && self.takes_newest { level.pop_back() } else { level.pop_front() }?;
         self.takes_newest ^= alternates;
         if level.is_empty() {
-            self.levels.remove(&priority);
+            self.waiters_by_priority.remove(&priority);
         }
         Some((waiter, self.grant(priority, now)))
     }
 
-    fn has_room(&self, priority: Priority, is_extra_turn: bool) -> bool {
+    fn has_free_slot(&self, priority: Priority, is_extra_turn: bool) -> bool {
         let (slots, used) = (SLOTS_PER_CORE * self.cores, self.holders.len());
         let long = || self.holders.iter().filter(|holder| holder.is_long).count();
         match priority {
@@ -179,9 +186,9 @@ impl<W> RunQueue<W> {
     }
 
     fn grant(&mut self, priority: Priority, now: Instant) -> u64 {
-        self.grants += 1;
-        self.holders.push_back(SlotHolder { slot: self.grants, since: now, is_long: priority.is_long() });
-        self.grants
+        self.grant_count += 1;
+        self.holders.push_back(SlotHolder { slot: self.grant_count, granted_at: now, is_long: priority.is_long() });
+        self.grant_count
     }
 }
 
@@ -244,7 +251,7 @@ mod tests {
     #[test]
     fn on_a_starved_machine_long_statements_yield_while_there_are_short_ones() {
         let (ms, mut queue) = (Duration::from_millis, RunQueue::new(1));
-        let times = |waited| SliceTimes { ran: ms(3), waited: ms(waited) };
+        let times = |waited| SchedTimes { ran: ms(3), waited: ms(waited) };
         assert_eq!(queue.end_long_slice(times(9), true, ZERO), ms(0), "the process's own threads");
         assert_eq!(queue.end_long_slice(times(60), false, ZERO), ms(60));
         assert_eq!(

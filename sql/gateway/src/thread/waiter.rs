@@ -40,8 +40,8 @@ const MAX_GROWTH_BYTES: i64 = 32 << 20;
 pub(super) type Job = BoxFuture<'static, ()>;
 
 thread_local! {
-    /// The thread's `Waiter` and waker. Set only on a session's thread.
-    static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
+    /// The thread's `ThreadChannel` and waker. Set only on a session's thread.
+    static CURRENT: OnceCell<(Arc<ThreadChannel>, Waker)> = const { OnceCell::new() };
     /// The number of ReadyForQuery messages since a statement last asked for this thread, for example for the executor.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
     /// The baseline for measuring the thread's memory growth, in bytes: its lowest memory use between statements since
@@ -51,7 +51,7 @@ thread_local! {
 
 /// The state of a future that a session's async task has handed to its thread.
 #[derive(Default)]
-pub(super) enum Stage {
+pub(super) enum JobState {
     #[default]
     Idle,
     Submitted(Job),
@@ -65,12 +65,12 @@ pub(super) enum Stage {
 /// The state shared by a session's async task and its dedicated thread. It is also the waker of the futures that the
 /// thread polls.
 #[derive(Default)]
-pub(super) struct Waiter {
+pub(super) struct ThreadChannel {
     /// Whether the session's async task blocks while its thread runs. This makes simulator runs deterministic.
     pub is_lockstep: bool,
     /// How many threads the session has had before this one.
     pub predecessors: u32,
-    pub stage: Mutex<Stage>,
+    pub stage: Mutex<JobState>,
     pub changed: Condvar,
     pub task: AtomicWaker,
     /// Whether the session's async task has been dropped, so that the thread must stop.
@@ -80,7 +80,7 @@ pub(super) struct Waiter {
     pub wakeups: AtomicU64,
 }
 
-impl Wake for Waiter {
+impl Wake for ThreadChannel {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -91,7 +91,7 @@ impl Wake for Waiter {
     }
 }
 
-impl Waiter {
+impl ThreadChannel {
     /// Wakes the session's thread, so that it rechecks `is_abandoned` and `wakeups`.
     pub fn notify(&self) {
         // Prevent a lost wake-up: the session's thread holds this mutex from checking its condition until it waits.
@@ -106,7 +106,7 @@ impl Waiter {
             while let Some(job) = self.next_job() {
                 let unfinished = self.run_job(job, waker).filter(|_| !self.is_abandoned.load(SeqCst));
                 end_slice();
-                *self.stage.lock() = Stage::Ended(unfinished);
+                *self.stage.lock() = JobState::Ended(unfinished);
                 if self.is_lockstep { self.notify() } else { self.task.wake() }
             }
         });
@@ -114,9 +114,10 @@ impl Waiter {
 
     fn next_job(&self) -> Option<Job> {
         let mut stage = self.stage.lock();
-        self.changed
-            .wait_while(&mut stage, |stage| !matches!(stage, Stage::Submitted(_)) && !self.is_abandoned.load(SeqCst));
-        if let Stage::Submitted(job) = std::mem::replace(&mut *stage, Stage::Running) { Some(job) } else { None }
+        self.changed.wait_while(&mut stage, |stage| {
+            !matches!(stage, JobState::Submitted(_)) && !self.is_abandoned.load(SeqCst)
+        });
+        if let JobState::Submitted(job) = std::mem::replace(&mut *stage, JobState::Running) { Some(job) } else { None }
     }
 
     /// Polls a session's future on this thread, and returns `None` once it completes. Returns the unfinished future if
@@ -128,7 +129,7 @@ impl Waiter {
                 return None;
             }
             let unused = UNUSED_ROUNDS.get();
-            if !is_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
+            if !is_thread_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
                 break;
             }
         }
@@ -151,12 +152,12 @@ impl Waiter {
         }
         let mut stage = self.stage.lock();
         if self.is_lockstep {
-            *stage = Stage::Suspended;
+            *stage = JobState::Suspended;
             self.changed.notify_all();
         }
-        let waits = |stage: &mut Stage| {
+        let waits = |stage: &mut JobState| {
             !self.is_abandoned.load(SeqCst)
-                && if self.is_lockstep { matches!(stage, Stage::Suspended) } else { !is_woken() }
+                && if self.is_lockstep { matches!(stage, JobState::Suspended) } else { !is_woken() }
         };
         if let Some(timeout) = timeout.filter(|_| !self.is_lockstep) {
             return !self.changed.wait_while_for(&mut stage, waits, timeout).timed_out();
@@ -192,10 +193,10 @@ pub fn is_abandoned() -> bool {
 /// Returns whether the caller may block, because it runs on its session's dedicated thread. Returns `false` on a thread
 /// that is about to end because no recent statement has needed it.
 pub fn is_dedicated() -> bool {
-    CURRENT.with(|current| current.get().is_some()) && is_needed()
+    CURRENT.with(|current| current.get().is_some()) && is_thread_needed()
 }
 
-fn is_needed() -> bool {
+fn is_thread_needed() -> bool {
     let unused = UNUSED_ROUNDS.get();
     unused < MAX_UNUSED_ROUNDS || (unused < MAX_UNUSED_ROUNDS_WITH_FUNCTIONS && pg::user_function_calls() > 0)
 }

@@ -11,27 +11,27 @@ use syntax::parse::FUNCTION_THREAD_STACK_BYTES;
 use tokio::runtime::Handle;
 
 use super::{
-    admission::{self, Slot},
-    waiter::{Job, Stage, Waiter},
+    admission::{self, CpuSlot},
+    waiter::{Job, JobState, ThreadChannel},
 };
 
 /// The handle of a session's dedicated thread. Dropping it ends the thread.
 pub(super) struct Worker {
-    waiter: Arc<Waiter>,
+    waiter: Arc<ThreadChannel>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Worker {
     /// Starts a dedicated thread for a session. Returns `None` if the OS cannot start a thread.
-    pub fn start(slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
+    pub fn start(slot: Option<CpuSlot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
-        let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
+        let waiter = Arc::new(ThreadChannel { is_lockstep, predecessors, ..ThreadChannel::default() });
         let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
         let thread =
             Builder::new().name("session".to_owned()).stack_size(FUNCTION_THREAD_STACK_BYTES).spawn(move || {
                 let _runtime = runtime.as_ref().map(Handle::enter);
-                slot.into_iter().for_each(admission::occupy);
+                slot.into_iter().for_each(admission::assign_slot);
                 tracing::dispatcher::with_default(&subscriber, || shared.serve());
                 admission::end_slice();
             });
@@ -46,15 +46,17 @@ impl Worker {
         poll_fn(|context| {
             waiter.task.register(context.waker());
             let mut stage = waiter.stage.lock();
-            let resumed = matches!(*stage, Stage::Suspended).then_some(Stage::Running);
-            if let Some(next) = job.take().map(Stage::Submitted).or(resumed) {
+            let resumed = matches!(*stage, JobState::Suspended).then_some(JobState::Running);
+            if let Some(next) = job.take().map(JobState::Submitted).or(resumed) {
                 *stage = next;
                 waiter.changed.notify_all();
             }
             if waiter.is_lockstep {
-                waiter.changed.wait_while(&mut stage, |stage| matches!(stage, Stage::Submitted(_) | Stage::Running));
+                waiter
+                    .changed
+                    .wait_while(&mut stage, |stage| matches!(stage, JobState::Submitted(_) | JobState::Running));
             }
-            if let Stage::Ended(job) = &mut *stage { Poll::Ready(job.take()) } else { Poll::Pending }
+            if let JobState::Ended(job) = &mut *stage { Poll::Ready(job.take()) } else { Poll::Pending }
         })
         .await
     }

@@ -11,10 +11,10 @@ use crate::{
 };
 
 #[derive(Clone)]
-pub(super) struct Collection {
+pub(super) struct CollectingAggregate {
     items: Items,
     /// The oid of the aggregate's result type.
-    result: u32,
+    result_type: u32,
     is_empty: bool,
     /// The approximate memory use of the inputs, in bytes.
     bytes: usize,
@@ -48,13 +48,13 @@ pub(super) fn append_json(
     runtime: &Runtime<'_>,
     text: &mut String,
 ) -> Result<()> {
-    let value = &*any_array::for_json(type_oid, value);
-    let value = object_names::printable(type_oid, value, runtime);
-    let (printed_type, value) = lsn_output::printable(type_oid, &value);
+    let value = &*any_array::keep_json_forms(type_oid, value);
+    let value = object_names::to_printable(type_oid, value, runtime);
+    let (printed_type, value) = lsn_output::to_printable(type_oid, &value);
     rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }
 
-impl Collection {
+impl CollectingAggregate {
     /// Creates the empty state for the aggregate whose final function is named `function`, such as `array_agg_finalfn`.
     /// `types` and `result` are the oids of its argument and result types. Returns `None` if this module does not
     /// implement the aggregate.
@@ -72,7 +72,7 @@ impl Collection {
             ("json_object_agg" | "jsonb_object_agg", &[key, value]) => Items::JsonObject { text, types: [key, value] },
             _ => return None,
         };
-        Some(Collection { items, result, is_empty: true, bytes: 0 })
+        Some(CollectingAggregate { items, result_type: result, is_empty: true, bytes: 0 })
     }
 
     pub fn add(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
@@ -108,7 +108,7 @@ impl Collection {
                 text.push_str(" : ");
                 append_json(types[1], value, false, runtime, text)?;
             }
-            _ => return Err(super::wrong_input()),
+            _ => return Err(super::wrong_input_error()),
         }
         self.is_empty = false;
         self.reserve(arguments, runtime)
@@ -132,7 +132,7 @@ impl Collection {
     }
 
     pub fn finish(self) -> Result<Value> {
-        let json = |text: String| if self.result == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
+        let json = |text: String| if self.result_type == oid::JSONB { rupg_types::jsonb_in(&text) } else { Ok(text) };
         Ok(match self.items {
             _ if self.is_empty => Value::Null,
             Items::Text(text) => Value::Text(text),
@@ -140,7 +140,7 @@ impl Collection {
             Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),
             Items::Arrays(stack) => Value::Array(Box::new(stack)),
             Items::Ranges(ranges) if ranges.is_empty() => Value::Multirange(ranges),
-            Items::Ranges(ranges) => rupg_func::range_agg(self.result, ranges)?,
+            Items::Ranges(ranges) => rupg_func::range_agg(self.result_type, ranges)?,
             Items::JsonArray { text, .. } => Value::Text(json(text + "]")?),
             Items::JsonObject { text, .. } => Value::Text(json(text + " }")?),
         })

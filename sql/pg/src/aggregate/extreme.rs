@@ -11,33 +11,40 @@ use crate::eval::{fast_path, value_bytes};
 const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
-pub(super) struct MovingExtreme {
+pub(super) struct MovingMinMax {
     /// The direction of the aggregate: `Less` for `min`, `Greater` for `max`.
-    keeps: Ordering,
+    direction: Ordering,
     /// The inputs that may still become the minimum (or maximum) as older rows leave the window frame, each with its
     /// sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
     bytes: usize,
     /// True if some recent inputs were left out of `candidates` to stay within the memory limit.
     is_truncated: bool,
-    added: u64,
-    removed: u64,
+    added_count: u64,
+    removed_count: u64,
 }
 
 fn bytes_of(value: &Value) -> usize {
     size_of::<(u64, Value)>() + value_bytes(value)
 }
 
-impl MovingExtreme {
+impl MovingMinMax {
     pub fn new(keeps: Ordering) -> Self {
-        MovingExtreme { keeps, candidates: VecDeque::new(), bytes: 0, is_truncated: false, added: 0, removed: 0 }
+        MovingMinMax {
+            direction: keeps,
+            candidates: VecDeque::new(),
+            bytes: 0,
+            is_truncated: false,
+            added_count: 0,
+            removed_count: 0,
+        }
     }
 
     pub fn add(&mut self, value: &Value) {
-        self.added += 1;
+        self.added_count += 1;
         self.is_truncated |= self.bytes > MAX_BYTES;
         while let Some((_, beaten)) =
-            self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.keeps))
+            self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.direction))
         {
             // The new value is at least as good a minimum (or maximum) as this candidate. It is thus also better than
             // any input that was dropped for lack of memory, so the queue is no longer truncated.
@@ -46,15 +53,15 @@ impl MovingExtreme {
         if !self.is_truncated {
             let value = value.clone();
             self.bytes += bytes_of(&value);
-            self.candidates.push_back((self.added, value));
+            self.candidates.push_back((self.added_count, value));
         }
     }
 
     /// Removes the oldest input of the window frame. Returns `false` if the result is no longer known and the frame
     /// must be rescanned.
     pub fn remove_oldest(&mut self) -> bool {
-        self.removed += 1;
-        if let Some((_, oldest)) = self.candidates.pop_front_if(|(number, _)| *number == self.removed) {
+        self.removed_count += 1;
+        if let Some((_, oldest)) = self.candidates.pop_front_if(|(number, _)| *number == self.removed_count) {
             self.bytes -= bytes_of(&oldest);
         }
         !self.is_truncated || !self.candidates.is_empty()

@@ -17,21 +17,21 @@ use rupg_types::Value;
 
 use crate::{
     Runtime, eval,
-    eval::{ColumnId, Environment, LazyProgram, Scalar, SortOrder},
+    eval::{ColumnId, Environment, LazyCompiledExpr, Scalar, SortOrder},
     parse::parsed::not_yet,
 };
 pub use state::Accumulator;
-use state::State;
+use state::AggregateState;
 pub use value_list::value_list;
 
 /// A call of an aggregate function in a plan.
 #[derive(Clone, Debug, PartialEq)]
-pub struct AggregateCall(LazyProgram<AggregateFunction>);
+pub struct AggregateCall(LazyCompiledExpr<AggregateFunction>);
 
 impl AggregateCall {
     /// Wraps `expr`, an `Agg` node whose column references point to the executor's registers (current row values).
     pub fn new(expr: Expr) -> Self {
-        AggregateCall(LazyProgram::new(expr))
+        AggregateCall(LazyCompiledExpr::new(expr))
     }
 
     /// Returns the aggregate call as an expression (an `Agg` node).
@@ -55,10 +55,10 @@ impl AggregateCall {
         calls: impl Iterator<Item = &'a AggregateCall>,
         runtime: &Runtime<'_>,
     ) -> Result<Vec<(usize, usize)>> {
-        let (mut owners, mut shared) = (Vec::<(usize, &Aggref, &transition::Transition)>::new(), Vec::new());
+        let (mut owners, mut shared) = (Vec::<(usize, &Aggref, &transition::TransitionState)>::new(), Vec::new());
         for (at, call) in calls.enumerate() {
-            let (State::Transition(state), ExprKind::Agg(aggregate)) =
-                (&call.function(runtime)?.initial, &call.expr().kind)
+            let (AggregateState::Transition(state), ExprKind::Agg(aggregate)) =
+                (&call.function(runtime)?.initial_state, &call.expr().kind)
             else {
                 continue;
             };
@@ -100,13 +100,13 @@ pub struct AggregateFunction {
     argument_count: usize,
     filter: Option<Scalar>,
     direct_arguments: Vec<Scalar>,
-    initial: State,
+    initial_state: AggregateState,
 }
 
 /// The argument values that one row contributes to one aggregate call.
 #[derive(Default)]
 pub struct AggregateInput {
-    passes: bool,
+    passes_filter: bool,
     /// The argument values. Empty if the input is a plain column, which is read directly from the executor's register.
     values: Vec<Value>,
 }
@@ -115,8 +115,8 @@ impl AggregateInput {
     /// Replaces this input with one decoded from the output of [`AggregateFunction::serialize`].
     pub fn deserialize(&mut self, function: &AggregateFunction, bytes: &mut &[u8]) -> Result<()> {
         self.values.clear();
-        self.passes = bytes.split_off_first() == Some(&1);
-        while self.passes && self.values.len() < function.inputs.len() {
+        self.passes_filter = bytes.split_off_first() == Some(&1);
+        while self.passes_filter && self.values.len() < function.inputs.len() {
             self.values.push(eval::deserialize(bytes)?);
         }
         Ok(())
@@ -134,7 +134,7 @@ impl AggregateFunction {
             return Err(not_yet("ORDER BY … USING a user-defined operator in an aggregate"));
         }
         Ok(AggregateFunction {
-            initial: State::new(call, result, &sort_keys, is_moving, runtime)?,
+            initial_state: AggregateState::new(call, result, &sort_keys, is_moving, runtime)?,
             sort_keys,
             is_distinct: !call.distinct.is_empty(),
             inputs: call.args.iter().cloned().map(Scalar::new).collect(),
@@ -147,12 +147,12 @@ impl AggregateFunction {
 
     /// Returns an empty accumulator for a new group.
     pub fn start(&self) -> Accumulator {
-        Accumulator(self.initial.clone())
+        Accumulator(self.initial_state.clone())
     }
 
     /// Returns true if an accumulator's memory use can grow with each input.
     pub fn is_unbounded(&self) -> bool {
-        self.initial.is_unbounded()
+        self.initial_state.is_unbounded()
     }
 
     /// Returns true if the call has direct arguments (those before WITHIN GROUP), which may read the group's first row.
@@ -164,14 +164,14 @@ impl AggregateFunction {
     #[inline]
     pub fn evaluate(&self, environment: &mut dyn Environment, input: &mut AggregateInput) -> Result<()> {
         input.values.clear();
-        input.passes = self.filter.as_ref().map_or(Ok(true), |filter| filter.is_true(environment))?;
-        if input.passes && self.column.is_none() {
+        input.passes_filter = self.filter.as_ref().map_or(Ok(true), |filter| filter.is_true(environment))?;
+        if input.passes_filter && self.column.is_none() {
             for scalar in &self.inputs {
                 input.values.push(scalar.eval(environment)?);
             }
         }
-        if matches!(&self.initial, State::OrderedSet(set) if set.ignores_nulls()) {
-            input.passes &= !matches!(self.values(input, environment.registers()), Some([Value::Null]));
+        if matches!(&self.initial_state, AggregateState::OrderedSet(set) if set.ignores_nulls()) {
+            input.passes_filter &= !matches!(self.values(input, environment.registers()), Some([Value::Null]));
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ impl AggregateFunction {
     #[inline]
     pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
         match self.column {
-            _ if !input.passes => None,
+            _ if !input.passes_filter => None,
             Some(column) if input.values.is_empty() => Some(std::slice::from_ref(&registers[column.index()])),
             _ => Some(&input.values),
         }
@@ -189,7 +189,7 @@ impl AggregateFunction {
 
     /// Appends the encoding of `input` to `bytes`. `registers` must still hold the row that the input came from.
     pub fn serialize(&self, input: &AggregateInput, registers: &[Value], bytes: &mut Vec<u8>) {
-        bytes.push(input.passes.into());
+        bytes.push(input.passes_filter.into());
         self.values(input, registers).into_iter().flatten().for_each(|value| eval::serialize(value, bytes));
     }
 
@@ -201,7 +201,7 @@ impl AggregateFunction {
         count: u64,
         environment: &mut dyn Environment,
     ) -> Result<()> {
-        let State::OrderedSet(set) = &mut accumulator.0 else { return Ok(()) };
+        let AggregateState::OrderedSet(set) = &mut accumulator.0 else { return Ok(()) };
         set.begin(
             self.direct_arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<_>>()?,
             count,
@@ -216,6 +216,6 @@ impl AggregateFunction {
 }
 
 #[cold]
-fn wrong_input() -> Error {
+fn wrong_input_error() -> Error {
     Error::internal("an aggregate got an input of another type")
 }

@@ -11,7 +11,7 @@ use rupg_types::Value;
 use crate::{Runtime, eval::SortOrder};
 
 #[derive(Clone, Copy, PartialEq)]
-enum Method {
+enum OrderedSetKind {
     PercentileDisc,
     PercentileCont,
     Mode,
@@ -22,8 +22,8 @@ enum Method {
 }
 
 #[derive(Clone)]
-pub(super) struct OrderedSet {
-    method: Method,
+pub(super) struct OrderedSetState {
+    method: OrderedSetKind,
     keys: Arc<[(usize, SortOrder)]>,
     direct_arguments: Vec<Value>,
     count: u64,
@@ -32,38 +32,38 @@ pub(super) struct OrderedSet {
     /// The number of inputs so far. For a rank function, only those that count towards the rank.
     position: u64,
     /// The current run of equal inputs: its first input and its length.
-    run: (Vec<Value>, u64),
+    current_run: (Vec<Value>, u64),
     longest_run: (Value, u64),
 }
 
-impl OrderedSet {
+impl OrderedSetState {
     /// Creates the state for the ordered-set aggregate whose final function is named `function`, such as `mode_final`.
     /// Returns `None` if that aggregate is not supported.
     pub fn new(function: &str, keys: &[(usize, SortOrder)]) -> Option<Self> {
         let method = match function.strip_suffix("_final")?.trim_end_matches("_multi") {
-            "percentile_disc" => Method::PercentileDisc,
-            "percentile_cont_float8" | "percentile_cont_interval" => Method::PercentileCont,
-            "mode" => Method::Mode,
-            "hypothetical_rank" => Method::Rank,
-            "hypothetical_dense_rank" => Method::DenseRank,
-            "hypothetical_percent_rank" => Method::PercentRank,
-            "hypothetical_cume_dist" => Method::CumeDist,
+            "percentile_disc" => OrderedSetKind::PercentileDisc,
+            "percentile_cont_float8" | "percentile_cont_interval" => OrderedSetKind::PercentileCont,
+            "mode" => OrderedSetKind::Mode,
+            "hypothetical_rank" => OrderedSetKind::Rank,
+            "hypothetical_dense_rank" => OrderedSetKind::DenseRank,
+            "hypothetical_percent_rank" => OrderedSetKind::PercentRank,
+            "hypothetical_cume_dist" => OrderedSetKind::CumeDist,
             _ => return None,
         };
-        Some(OrderedSet {
+        Some(OrderedSetState {
             method,
             keys: keys.into(),
             direct_arguments: Vec::new(),
             count: 0,
             samples: BTreeMap::new(),
             position: 0,
-            run: (Vec::new(), 0),
+            current_run: (Vec::new(), 0),
             longest_run: (Value::Null, 0),
         })
     }
 
     pub fn ignores_nulls(&self) -> bool {
-        matches!(self.method, Method::PercentileDisc | Method::PercentileCont | Method::Mode)
+        matches!(self.method, OrderedSetKind::PercentileDisc | OrderedSetKind::PercentileCont | OrderedSetKind::Mode)
     }
 
     /// Starts a group of `count` inputs. Fails with 22003 for a percentile fraction outside 0 to 1.
@@ -87,30 +87,30 @@ impl OrderedSet {
     /// lie between two inputs, such as 1.5.
     fn percentile_position(&self, fraction: f64) -> f64 {
         match self.method {
-            Method::PercentileDisc => (fraction * self.count as f64).ceil().max(1.0) - 1.0,
+            OrderedSetKind::PercentileDisc => (fraction * self.count as f64).ceil().max(1.0) - 1.0,
             _ => fraction * (self.count as f64 - 1.0),
         }
     }
 
     pub fn add(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<()> {
-        let first = input.first().ok_or_else(super::wrong_input)?;
+        let first = input.first().ok_or_else(super::wrong_input_error)?;
         let hypothetical = &self.direct_arguments[self.direct_arguments.len().saturating_sub(input.len())..];
         let counts = match self.method {
-            Method::PercentileDisc | Method::PercentileCont => {
+            OrderedSetKind::PercentileDisc | OrderedSetKind::PercentileCont => {
                 if let Some(sample) = self.samples.get_mut(&self.position) {
                     *sample = first.clone();
                 }
                 true
             }
-            Method::Mode => {
+            OrderedSetKind::Mode => {
                 if self.extend_run(input, runtime)? > self.longest_run.1 {
-                    self.longest_run = (self.run.0[0].clone(), self.run.1);
+                    self.longest_run = (self.current_run.0[0].clone(), self.current_run.1);
                 }
                 true
             }
-            Method::Rank | Method::PercentRank => self.compare(input, hypothetical, runtime)?.is_lt(),
-            Method::CumeDist => self.compare(input, hypothetical, runtime)?.is_le(),
-            Method::DenseRank => {
+            OrderedSetKind::Rank | OrderedSetKind::PercentRank => self.compare(input, hypothetical, runtime)?.is_lt(),
+            OrderedSetKind::CumeDist => self.compare(input, hypothetical, runtime)?.is_le(),
+            OrderedSetKind::DenseRank => {
                 self.compare(input, hypothetical, runtime)?.is_lt() && self.extend_run(input, runtime)? == 1
             }
         };
@@ -120,16 +120,16 @@ impl OrderedSet {
 
     /// Adds `input` to the current run of equal inputs or starts a new run. Returns the run's length.
     fn extend_run(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<u64> {
-        if self.run.1 == 0 || self.compare(input, &self.run.0, runtime)?.is_ne() {
-            self.run = (input.to_vec(), 0);
+        if self.current_run.1 == 0 || self.compare(input, &self.current_run.0, runtime)?.is_ne() {
+            self.current_run = (input.to_vec(), 0);
         }
-        self.run.1 += 1;
-        Ok(self.run.1)
+        self.current_run.1 += 1;
+        Ok(self.current_run.1)
     }
 
     fn compare(&self, left: &[Value], right: &[Value], runtime: &Runtime<'_>) -> Result<Ordering> {
         let mut orders = self.keys.iter().map(|(at, order)| {
-            let (left, right) = left.get(*at).zip(right.get(*at)).ok_or_else(super::wrong_input)?;
+            let (left, right) = left.get(*at).zip(right.get(*at)).ok_or_else(super::wrong_input_error)?;
             order.compare(left, right, runtime)
         });
         orders.find(|order| !matches!(order, Ok(Ordering::Equal))).unwrap_or(Ok(Ordering::Equal))
@@ -138,11 +138,11 @@ impl OrderedSet {
     pub fn result(&self) -> Result<Value> {
         let (before, count) = (self.position as f64, self.count as f64);
         Ok(match self.method {
-            Method::Rank | Method::DenseRank => Value::Int8(self.position as i64 + 1),
-            Method::PercentRank => Value::Float8(before / count.max(1.0)),
-            Method::CumeDist => Value::Float8((before + 1.0) / (count + 1.0)),
-            Method::Mode => self.longest_run.0.clone(),
-            Method::PercentileDisc | Method::PercentileCont => {
+            OrderedSetKind::Rank | OrderedSetKind::DenseRank => Value::Int8(self.position as i64 + 1),
+            OrderedSetKind::PercentRank => Value::Float8(before / count.max(1.0)),
+            OrderedSetKind::CumeDist => Value::Float8((before + 1.0) / (count + 1.0)),
+            OrderedSetKind::Mode => self.longest_run.0.clone(),
+            OrderedSetKind::PercentileDisc | OrderedSetKind::PercentileCont => {
                 let mut result =
                     self.direct_arguments.first().filter(|_| self.count > 0).cloned().unwrap_or(Value::Null);
                 self.replace_fractions(&mut result)?;
@@ -167,7 +167,7 @@ impl OrderedSet {
             [Some(Value::Interval(low)), Some(Value::Interval(high))] => {
                 Value::Interval(rupg_func::interval_lerp(low, high, place.fract())?)
             }
-            _ => return Err(super::wrong_input()),
+            _ => return Err(super::wrong_input_error()),
         };
         Ok(())
     }

@@ -10,11 +10,11 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
-    collection::Collection,
-    extreme::MovingExtreme,
-    ordered_set::OrderedSet,
-    sum::{ExactSum, ExactVariance, FloatMoments, Statistic},
-    transition::Transition,
+    collection::CollectingAggregate,
+    extreme::MovingMinMax,
+    ordered_set::OrderedSetState,
+    sum::{ExactSum, ExactVariance, FloatMoments, VarianceKind},
+    transition::TransitionState,
 };
 use crate::{
     Runtime,
@@ -24,10 +24,10 @@ use crate::{
 
 /// The state of one aggregate call for one group or one window frame.
 #[derive(Clone)]
-pub struct Accumulator(pub(super) State);
+pub struct Accumulator(pub(super) AggregateState);
 
 #[derive(Clone)]
-pub(super) enum State {
+pub(super) enum AggregateState {
     Count(i64),
     /// `sum` of `smallint` and `integer`.
     IntegerSum {
@@ -36,21 +36,21 @@ pub(super) enum State {
     },
     Sum(Box<ExactSum>),
     Average(Box<ExactSum>),
-    Variance(Box<ExactVariance>, Statistic),
-    Float(FloatMoments, Option<Statistic>),
+    Variance(Box<ExactVariance>, VarianceKind),
+    Float(FloatMoments, Option<VarianceKind>),
     Interval {
         sum: Box<rupg_func::IntervalSum>,
         is_average: bool,
     },
     /// The state of `min` or `max`: the best value so far, and `Less` for `min` or `Greater` for `max`.
     Extreme(Value, Ordering),
-    MovingExtreme(Box<MovingExtreme>),
-    Collection(Box<Collection>),
-    OrderedSet(Box<OrderedSet>),
-    Transition(Transition),
+    MovingExtreme(Box<MovingMinMax>),
+    Collection(Box<CollectingAggregate>),
+    OrderedSet(Box<OrderedSetState>),
+    Transition(TransitionState),
 }
 
-impl State {
+impl AggregateState {
     pub fn new(
         call: &Aggref,
         result: u32,
@@ -65,39 +65,42 @@ impl State {
             [row.transfn, row.finalfn].map(|function| builtin::proc_by_oid(function).map_or("", |row| row.src));
         let types = Vec::from_iter(call.args[..call.nargs].iter().map(|argument| argument.ty));
         if row.kind != b'n' {
-            return Ok(State::OrderedSet(Box::new(OrderedSet::new(last, keys).ok_or_else(missing)?)));
+            return Ok(AggregateState::OrderedSet(Box::new(OrderedSetState::new(last, keys).ok_or_else(missing)?)));
         }
         // Do not use the specialised states below for a user-defined aggregate, unless its state type is `internal`.
         // They assume the built-in initial value, and such an aggregate may declare a different one.
         let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
-        let native = State::of_numbers(step, last)
-            .or_else(|| State::of_extreme(step, declaration.rettype, is_moving))
-            .or_else(|| Collection::new(last, &types, result).map(Box::new).map(State::Collection));
+        let native = AggregateState::for_numeric_aggregate(step, last)
+            .or_else(|| AggregateState::for_min_max(step, declaration.rettype, is_moving))
+            .or_else(|| CollectingAggregate::new(last, &types, result).map(Box::new).map(AggregateState::Collection));
         match native.filter(|_| is_native) {
             Some(state) => Ok(state),
             None if row.transtype == oid::INTERNAL => Err(missing()),
-            None => Transition::new(row, declaration, &types, result, is_moving, runtime).map(State::Transition),
+            None => TransitionState::new(row, declaration, &types, result, is_moving, runtime)
+                .map(AggregateState::Transition),
         }
     }
 
-    fn of_numbers(step: &str, last: &str) -> Option<Self> {
+    fn for_numeric_aggregate(step: &str, last: &str) -> Option<Self> {
         Some(match (step, last) {
-            ("int8inc" | "int8inc_any" | "int8inc_float8_float8", _) => State::Count(0),
-            ("int2_sum" | "int4_sum", _) => State::IntegerSum { count: 0, sum: 0 },
-            (_, "numeric_sum" | "numeric_poly_sum") => State::Sum(Box::default()),
-            (_, "numeric_avg" | "numeric_poly_avg" | "int8_avg") => State::Average(Box::default()),
+            ("int8inc" | "int8inc_any" | "int8inc_float8_float8", _) => AggregateState::Count(0),
+            ("int2_sum" | "int4_sum", _) => AggregateState::IntegerSum { count: 0, sum: 0 },
+            (_, "numeric_sum" | "numeric_poly_sum") => AggregateState::Sum(Box::default()),
+            (_, "numeric_avg" | "numeric_poly_avg" | "int8_avg") => AggregateState::Average(Box::default()),
             (_, "interval_sum" | "interval_avg") => {
-                State::Interval { sum: Box::default(), is_average: last == "interval_avg" }
+                AggregateState::Interval { sum: Box::default(), is_average: last == "interval_avg" }
             }
-            ("float4_accum" | "float8_accum", _) => State::Float(FloatMoments::default(), Statistic::of(last)),
+            ("float4_accum" | "float8_accum", _) => {
+                AggregateState::Float(FloatMoments::default(), VarianceKind::of(last))
+            }
             ("int2_accum" | "int4_accum" | "int8_accum" | "numeric_accum", _) => {
-                State::Variance(Box::default(), Statistic::of(last)?)
+                AggregateState::Variance(Box::default(), VarianceKind::of(last)?)
             }
             _ => return None,
         })
     }
 
-    fn of_extreme(step: &str, type_oid: u32, is_moving: bool) -> Option<Self> {
+    fn for_min_max(step: &str, type_oid: u32, is_moving: bool) -> Option<Self> {
         let keeps = match step {
             _ if !fast_path::is_comparable(type_oid) => return None,
             _ if step.ends_with("larger") || step == "boolor_statefunc" => Ordering::Greater,
@@ -105,42 +108,42 @@ impl State {
             _ => return None,
         };
         Some(if is_moving {
-            State::MovingExtreme(Box::new(MovingExtreme::new(keeps)))
+            AggregateState::MovingExtreme(Box::new(MovingMinMax::new(keeps)))
         } else {
-            State::Extreme(Value::Null, keeps)
+            AggregateState::Extreme(Value::Null, keeps)
         })
     }
 
     pub fn is_unbounded(&self) -> bool {
         match self {
-            State::Transition(transition) => transition.is_unbounded(),
-            other => matches!(other, State::Collection(_)),
+            AggregateState::Transition(transition) => transition.is_unbounded(),
+            other => matches!(other, AggregateState::Collection(_)),
         }
     }
 
     pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         match (self, arguments) {
-            (State::Count(count), _) => *count += i64::from(!arguments.iter().any(Value::is_null)),
-            (State::Transition(transition), _) => transition.advance(arguments, runtime)?,
-            (State::Collection(collection), _) => collection.add(arguments, runtime)?,
-            (State::OrderedSet(set), _) => set.add(arguments, runtime)?,
+            (AggregateState::Count(count), _) => *count += i64::from(!arguments.iter().any(Value::is_null)),
+            (AggregateState::Transition(transition), _) => transition.advance(arguments, runtime)?,
+            (AggregateState::Collection(collection), _) => collection.add(arguments, runtime)?,
+            (AggregateState::OrderedSet(set), _) => set.add(arguments, runtime)?,
             (_, [] | [Value::Null, ..]) => {}
-            (State::IntegerSum { count, sum }, [value, ..]) => {
+            (AggregateState::IntegerSum { count, sum }, [value, ..]) => {
                 (*count, *sum) = (*count + 1, sum.wrapping_add(value.as_i64().unwrap_or_default()));
             }
-            (State::Sum(sum) | State::Average(sum), [value, ..]) => sum.add(value)?,
-            (State::Variance(sums, _), [value, ..]) => sums.add(value)?,
-            (State::Float(moments, _), [value, ..]) => {
-                moments.add(fast_path::float(value).ok_or_else(super::wrong_input)?)?
+            (AggregateState::Sum(sum) | AggregateState::Average(sum), [value, ..]) => sum.add(value)?,
+            (AggregateState::Variance(sums, _), [value, ..]) => sums.add(value)?,
+            (AggregateState::Float(moments, _), [value, ..]) => {
+                moments.add(fast_path::as_float(value).ok_or_else(super::wrong_input_error)?)?
             }
-            (State::Interval { sum, .. }, [Value::Interval(value)]) => sum.add(value)?,
-            (State::Interval { .. }, _) => return Err(super::wrong_input()),
-            (State::Extreme(best, keeps), [value, ..]) => {
+            (AggregateState::Interval { sum, .. }, [Value::Interval(value)]) => sum.add(value)?,
+            (AggregateState::Interval { .. }, _) => return Err(super::wrong_input_error()),
+            (AggregateState::Extreme(best, keeps), [value, ..]) => {
                 if fast_path::compare(best, value) != Some(*keeps) {
                     *best = value.clone();
                 }
             }
-            (State::MovingExtreme(extreme), [value, ..]) => extreme.add(value),
+            (AggregateState::MovingExtreme(extreme), [value, ..]) => extreme.add(value),
         }
         Ok(())
     }
@@ -149,7 +152,7 @@ impl State {
 impl Accumulator {
     /// Takes over the inputs of a call with which this one [shares its state](super::AggregateCall::shared_states).
     pub fn copy_state(&mut self, other: &Accumulator) {
-        if let (State::Transition(transition), State::Transition(other)) = (&mut self.0, &other.0) {
+        if let (AggregateState::Transition(transition), AggregateState::Transition(other)) = (&mut self.0, &other.0) {
             transition.copy_state(other);
         }
     }
@@ -157,9 +160,12 @@ impl Accumulator {
     /// Returns true if the aggregate supports removing inputs with [`Accumulator::retreat`].
     pub fn is_invertible(&self) -> bool {
         match &self.0 {
-            State::Count(_) | State::IntegerSum { .. } | State::Sum(_) | State::Average(_) => true,
-            State::Variance(..) | State::MovingExtreme(_) => true,
-            State::Transition(transition) => transition.is_invertible(),
+            AggregateState::Count(_)
+            | AggregateState::IntegerSum { .. }
+            | AggregateState::Sum(_)
+            | AggregateState::Average(_) => true,
+            AggregateState::Variance(..) | AggregateState::MovingExtreme(_) => true,
+            AggregateState::Transition(transition) => transition.is_invertible(),
             _ => false,
         }
     }
@@ -167,16 +173,16 @@ impl Accumulator {
     /// Removes the oldest input. If it returns `false`, the accumulator is invalid and the caller must start a new one.
     pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
         match (&mut self.0, arguments) {
-            (State::Transition(transition), _) => return transition.retreat(arguments, runtime),
-            (State::Collection(_), _) => return Ok(false),
+            (AggregateState::Transition(transition), _) => return transition.retreat(arguments, runtime),
+            (AggregateState::Collection(_), _) => return Ok(false),
             _ if arguments.iter().any(Value::is_null) => {}
-            (State::Count(count), _) => *count -= 1,
-            (State::IntegerSum { count, sum }, [value]) => {
+            (AggregateState::Count(count), _) => *count -= 1,
+            (AggregateState::IntegerSum { count, sum }, [value]) => {
                 (*count, *sum) = (*count - 1, sum.wrapping_sub(value.as_i64().unwrap_or_default()));
             }
-            (State::Sum(sum) | State::Average(sum), [value]) => return Ok(sum.remove(value)),
-            (State::Variance(sums, _), [value]) => return sums.remove(value),
-            (State::MovingExtreme(extreme), _) => return Ok(extreme.remove_oldest()),
+            (AggregateState::Sum(sum) | AggregateState::Average(sum), [value]) => return Ok(sum.remove(value)),
+            (AggregateState::Variance(sums, _), [value]) => return sums.remove(value),
+            (AggregateState::MovingExtreme(extreme), _) => return Ok(extreme.remove_oldest()),
             _ => return Ok(false),
         }
         Ok(true)
@@ -185,27 +191,29 @@ impl Accumulator {
     /// Returns the aggregate's result over the inputs added so far.
     pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
         match &self.0 {
-            State::IntegerSum { count: 0, .. } => Ok(Value::Null),
-            State::Count(number) | State::IntegerSum { sum: number, .. } => Ok(Value::Int8(*number)),
-            State::Sum(sum) => sum.sum(),
-            State::Average(sum) => sum.average(),
-            State::Variance(sums, statistic) => sums.result(*statistic),
-            State::Float(moments, statistic) => Ok(moments.result(*statistic).map_or(Value::Null, Value::Float8)),
-            State::Interval { sum, is_average } => {
+            AggregateState::IntegerSum { count: 0, .. } => Ok(Value::Null),
+            AggregateState::Count(number) | AggregateState::IntegerSum { sum: number, .. } => Ok(Value::Int8(*number)),
+            AggregateState::Sum(sum) => sum.sum(),
+            AggregateState::Average(sum) => sum.average(),
+            AggregateState::Variance(sums, statistic) => sums.result(*statistic),
+            AggregateState::Float(moments, statistic) => {
+                Ok(moments.result(*statistic).map_or(Value::Null, Value::Float8))
+            }
+            AggregateState::Interval { sum, is_average } => {
                 Ok(if *is_average { sum.avg()? } else { sum.sum()? }.map_or(Value::Null, Value::Interval))
             }
-            State::Extreme(best, _) => Ok(best.clone()),
-            State::MovingExtreme(extreme) => Ok(extreme.result()),
-            State::Collection(collection) => Collection::clone(collection).finish(),
-            State::OrderedSet(set) => set.result(),
-            State::Transition(transition) => transition.result(runtime),
+            AggregateState::Extreme(best, _) => Ok(best.clone()),
+            AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),
+            AggregateState::Collection(collection) => CollectingAggregate::clone(collection).finish(),
+            AggregateState::OrderedSet(set) => set.result(),
+            AggregateState::Transition(transition) => transition.result(runtime),
         }
     }
 
     /// Returns the result and frees the state. The accumulator must not be used afterwards.
     pub fn finish(&mut self, runtime: &Runtime<'_>) -> Result<Value> {
-        match std::mem::replace(&mut self.0, State::Count(0)) {
-            State::Collection(collection) => collection.finish(),
+        match std::mem::replace(&mut self.0, AggregateState::Count(0)) {
+            AggregateState::Collection(collection) => collection.finish(),
             state => Accumulator(state).result(runtime),
         }
     }

@@ -10,12 +10,12 @@ use crate::{compat::version::pg15, eval::decimal::Decimal};
 #[derive(Clone, Default)]
 pub(super) struct ExactSum {
     count: i64,
-    small: Decimal,
+    small_sum: Decimal,
     /// The number of inputs whose scale (number of decimal places) equals that of the sum `small`. When a moving window
     /// frame has removed all of these, the sum must be recomputed to find its new scale.
     at_scale: i64,
     /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
-    large: Option<Numeric>,
+    overflow_sum: Option<Numeric>,
 }
 
 impl ExactSum {
@@ -23,14 +23,14 @@ impl ExactSum {
     pub fn add(&mut self, value: &Value) -> Result<()> {
         self.count += 1;
         if let Some(number) = Decimal::of(value)
-            && let Some(sum) = self.small.checked_add(number)
+            && let Some(sum) = self.small_sum.checked_add(number)
         {
-            let earlier = if sum.scale == self.small.scale { self.at_scale } else { 0 };
-            (self.small, self.at_scale) = (sum, earlier + i64::from(number.scale == sum.scale));
+            let earlier = if sum.scale == self.small_sum.scale { self.at_scale } else { 0 };
+            (self.small_sum, self.at_scale) = (sum, earlier + i64::from(number.scale == sum.scale));
             return Ok(());
         }
-        let number = numeric(value)?;
-        self.large = Some(match &self.large {
+        let number = value_to_numeric(value)?;
+        self.overflow_sum = Some(match &self.overflow_sum {
             Some(sum) => sum.add(&number)?,
             None => number,
         });
@@ -40,16 +40,16 @@ impl ExactSum {
     /// Subtracts an input that has left the window frame. Returns `false` if the caller must recompute the sum instead,
     /// for example because the sum's scale may have decreased.
     pub fn remove(&mut self, value: &Value) -> bool {
-        let Some(number) = Decimal::of(value).filter(|_| self.large.is_none()) else { return false };
-        let Some(rest) = self.small.checked_sub(number) else { return false };
+        let Some(number) = Decimal::of(value).filter(|_| self.overflow_sum.is_none()) else { return false };
+        let Some(rest) = self.small_sum.checked_sub(number) else { return false };
         self.at_scale -= i64::from(number.scale == rest.scale);
-        (self.small, self.count) = (rest, self.count - 1);
+        (self.small_sum, self.count) = (rest, self.count - 1);
         self.at_scale > 0 || rest.scale == 0
     }
 
     fn total(&self) -> Result<Numeric> {
-        let small = self.small.to_numeric();
-        Ok(match &self.large {
+        let small = self.small_sum.to_numeric();
+        Ok(match &self.overflow_sum {
             Some(large) => large.add(&small)?,
             None => small,
         })
@@ -65,35 +65,35 @@ impl ExactSum {
     }
 }
 
-fn numeric(value: &Value) -> Result<Numeric> {
+fn value_to_numeric(value: &Value) -> Result<Numeric> {
     match value {
         Value::Numeric(number) => Ok(number.clone()),
-        _ => Decimal::of(value).map(Decimal::to_numeric).ok_or_else(super::wrong_input),
+        _ => Decimal::of(value).map(Decimal::to_numeric).ok_or_else(super::wrong_input_error),
     }
 }
 
 /// A variance or a standard deviation, of a sample or of a population.
 #[derive(Clone, Copy)]
-pub(super) struct Statistic {
+pub(super) struct VarianceKind {
     is_sample: bool,
     is_deviation: bool,
 }
 
-impl Statistic {
+impl VarianceKind {
     /// Derives the statistic from the name of a final function, such as `float8_stddev_samp`.
     pub fn of(function: &str) -> Option<Self> {
         let (measure, scope) = function.rsplit_once('_').filter(|(_, scope)| matches!(*scope, "samp" | "pop"))?;
-        Some(Statistic { is_sample: scope == "samp", is_deviation: measure.ends_with("stddev") })
+        Some(VarianceKind { is_sample: scope == "samp", is_deviation: measure.ends_with("stddev") })
     }
 }
 
 /// The state of a variance of integers or numerics: the exact sum of the inputs, and that of their squares.
 #[derive(Clone, Default)]
 pub(super) struct ExactVariance {
-    values: ExactSum,
+    value_sum: ExactSum,
     squares: ExactSum,
     /// The sums for the inputs whose squares do not fit into a `numeric`.
-    wide: Option<Box<WideSums>>,
+    wide_sums: Option<Box<WideSums>>,
 }
 
 /// The greatest scale of a `numeric`.
@@ -107,19 +107,19 @@ struct WideSums {
     count: i64,
     /// The greatest scale of the inputs.
     scale: u16,
-    values: BigDecimal,
+    value_sum: BigDecimal,
     squares: BigDecimal,
 }
 
-fn widen(number: &Numeric) -> Result<BigDecimal> {
-    pg15::numeric_text(number).parse().map_err(|_| super::wrong_input())
+fn to_big_decimal(number: &Numeric) -> Result<BigDecimal> {
+    pg15::numeric_text(number).parse().map_err(|_| super::wrong_input_error())
 }
 
 impl WideSums {
     /// Computes a statistic of `count` inputs: these, and others with this sum and this sum of squares.
-    fn result(&self, count: i64, sum: &Numeric, squares: &Numeric, statistic: Statistic) -> Result<Numeric> {
-        let total = &self.values + widen(sum)?;
-        let numerator = (&self.squares + widen(squares)?) * BigDecimal::from(count) - &total * &total;
+    fn result(&self, count: i64, sum: &Numeric, squares: &Numeric, statistic: VarianceKind) -> Result<Numeric> {
+        let total = &self.value_sum + to_big_decimal(sum)?;
+        let numerator = (&self.squares + to_big_decimal(squares)?) * BigDecimal::from(count) - &total * &total;
         if !numerator.is_positive() {
             return Ok(Numeric::from_integer(0));
         }
@@ -127,15 +127,16 @@ impl WideSums {
         let scale = (2 * self.scale.max(sum.dscale())).min(MAX_SCALE);
         let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
         let denominator = i128::from(count) * i128::from(count - i64::from(statistic.is_sample));
-        let variance = pg15::decimal(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
+        let variance =
+            pg15::numeric_from_digits(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
         if !statistic.is_deviation {
             return Ok(variance);
         }
         // The root has the scale of the variance. Twice the root, cut off, tells how to round it.
         let scale = variance.dscale();
-        let (digits, _) = widen(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
+        let (digits, _) = to_big_decimal(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
         let doubled = (digits * BigInt::from(4)).sqrt();
-        pg15::decimal(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
+        pg15::numeric_from_digits(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
     }
 }
 
@@ -144,31 +145,31 @@ impl ExactVariance {
         if let Value::Numeric(number) = value
             && (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT)
         {
-            let (wide, input) = (self.wide.get_or_insert_default(), widen(number)?);
+            let (wide, input) = (self.wide_sums.get_or_insert_default(), to_big_decimal(number)?);
             (wide.count, wide.scale) = (wide.count + 1, wide.scale.max(number.dscale()));
             wide.squares += &input * &input;
-            wide.values += input;
+            wide.value_sum += input;
             return Ok(());
         }
-        self.values.add(value)?;
+        self.value_sum.add(value)?;
         self.squares.add(&square(value)?)
     }
 
     pub fn remove(&mut self, value: &Value) -> Result<bool> {
-        Ok(self.wide.is_none() && self.values.remove(value) && self.squares.remove(&square(value)?))
+        Ok(self.wide_sums.is_none() && self.value_sum.remove(value) && self.squares.remove(&square(value)?))
     }
 
-    pub fn result(&self, statistic: Statistic) -> Result<Value> {
-        let Statistic { is_sample, is_deviation } = statistic;
-        let count = self.values.count + self.wide.as_ref().map_or(0, |wide| wide.count);
+    pub fn result(&self, statistic: VarianceKind) -> Result<Value> {
+        let VarianceKind { is_sample, is_deviation } = statistic;
+        let count = self.value_sum.count + self.wide_sums.as_ref().map_or(0, |wide| wide.count);
         let squares = self.squares.total()?;
         Ok(match squares.sign() {
             _ if count <= i64::from(is_sample) => Value::Null,
-            NumericSign::Positive if let Some(wide) = &self.wide => {
-                Value::Numeric(wide.result(count, &self.values.total()?, &squares, statistic)?)
+            NumericSign::Positive if let Some(wide) = &self.wide_sums => {
+                Value::Numeric(wide.result(count, &self.value_sum.total()?, &squares, statistic)?)
             }
             NumericSign::Positive => {
-                Value::Numeric(Numeric::moment(count, &self.values.total()?, &squares, is_sample, is_deviation)?)
+                Value::Numeric(Numeric::moment(count, &self.value_sum.total()?, &squares, is_sample, is_deviation)?)
             }
             _ => Value::Numeric(Numeric::NAN),
         })
@@ -179,7 +180,7 @@ fn square(value: &Value) -> Result<Value> {
     if let Some(square) = value.as_i64().and_then(|number| number.checked_mul(number)) {
         return Ok(Value::Int8(square));
     }
-    let number = numeric(value)?;
+    let number = value_to_numeric(value)?;
     Ok(Value::Numeric(number.mul(&number)?))
 }
 
@@ -190,7 +191,7 @@ pub(super) struct FloatMoments {
     count: f64,
     sum: f64,
     /// The sum of the squared deviations from the mean.
-    deviations: f64,
+    squared_deviations: f64,
 }
 
 impl FloatMoments {
@@ -198,19 +199,19 @@ impl FloatMoments {
     pub fn add(&mut self, value: f64) -> Result<()> {
         let (count, sum) = (self.count + 1.0, self.sum + value);
         let distance = value * count - sum;
-        let deviations = self.deviations + distance * distance / (count * self.count).max(1.0);
+        let deviations = self.squared_deviations + distance * distance / (count * self.count).max(1.0);
         if (sum.is_infinite() || deviations.is_infinite()) && self.sum.is_finite() && value.is_finite() {
             return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
-        *self = FloatMoments { count, sum, deviations: if sum.is_finite() { deviations } else { f64::NAN } };
+        *self = FloatMoments { count, sum, squared_deviations: if sum.is_finite() { deviations } else { f64::NAN } };
         Ok(())
     }
 
     /// Returns the variance or standard deviation, or the average if `statistic` is `None`.
-    pub fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
+    pub fn result(&self, statistic: Option<VarianceKind>) -> Option<f64> {
         let Some(statistic) = statistic else { return (self.count > 0.0).then(|| self.sum / self.count) };
         let freedom = self.count - f64::from(statistic.is_sample);
-        let variance = (freedom > 0.0).then(|| self.deviations / freedom)?;
+        let variance = (freedom > 0.0).then(|| self.squared_deviations / freedom)?;
         Some(if statistic.is_deviation { variance.sqrt() } else { variance })
     }
 }

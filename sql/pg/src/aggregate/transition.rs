@@ -11,13 +11,13 @@ use rupg_types::Value;
 use crate::{Runtime, eval::function::Function, functions::collations};
 
 struct SupportFunctions {
-    forward: Function,
+    transition: Function,
     inverse: Option<Function>,
     /// The final function and its number of arguments. The first argument is the state; any others (FINALFUNC_EXTRA)
     /// are passed as NULL.
-    last: Option<(Function, usize)>,
+    final_function: Option<(Function, usize)>,
     /// The made-up type of the call's extra argument, if it passes a collation on to these functions.
-    collation: Option<u32>,
+    collation_type: Option<u32>,
     has_initial_value: bool,
     is_unbounded: bool,
     /// Whether the aggregate is user-defined, and other calls may share its state (`FINALFUNC_MODIFY`).
@@ -27,7 +27,7 @@ struct SupportFunctions {
 impl SupportFunctions {
     /// Returns the values of an input row that `function` takes.
     fn inputs_of<'a>(&self, function: &Function, row: &'a [Value]) -> &'a [Value] {
-        &row[..row.len() - usize::from(self.collation.is_some() && !takes_collation(function.row.oid))]
+        &row[..row.len() - usize::from(self.collation_type.is_some() && !takes_collation(function.row.oid))]
     }
 }
 
@@ -37,14 +37,14 @@ fn takes_collation(function: u32) -> bool {
 }
 
 #[derive(Clone)]
-pub(super) struct Transition {
+pub(super) struct TransitionState {
     functions: Arc<SupportFunctions>,
     state: Value,
     /// The number of inputs in the state.
     count: u64,
 }
 
-impl Transition {
+impl TransitionState {
     pub fn new(
         row: &AggregateRow,
         declaration: &ProcRow,
@@ -82,15 +82,15 @@ impl Transition {
             Env::catalog(runtime).and_then(|all| all.aggregates().find(|aggregate| aggregate.function == row.fnoid));
         let functions = Arc::new(SupportFunctions {
             is_shareable: definition.is_some_and(|definition| definition.finalmodify != b'w'),
-            forward: step(forward)?,
+            transition: step(forward)?,
             inverse: moving.map(|aggregate| step(aggregate.minvtransfn)).transpose()?,
-            last: last.map(|function| (function, of_last.len())),
-            collation,
+            final_function: last.map(|function| (function, of_last.len())),
+            collation_type: collation,
             has_initial_value: initial.is_some(),
             is_unbounded: row.sortop == 0 && types::row(state_type).is_some_and(|row| row.len < 0),
         });
         let state = initial.map_or(Ok(Value::Null), |text| Env::input(runtime, state_type, text, -1))?;
-        Ok(Transition { functions, state, count: 0 })
+        Ok(TransitionState { functions, state, count: 0 })
     }
 
     pub fn is_unbounded(&self) -> bool {
@@ -103,7 +103,7 @@ impl Transition {
 
     /// Returns true if the same inputs give both aggregates the same state, and both may share it.
     pub fn is_like(&self, other: &Self) -> bool {
-        let (forward, others) = (&self.functions.forward, &other.functions.forward);
+        let (forward, others) = (&self.functions.transition, &other.functions.transition);
         self.is_shareable()
             && other.is_shareable()
             && (forward.row.oid, forward.result) == (others.row.oid, others.result)
@@ -122,14 +122,14 @@ impl Transition {
     /// Adds an input row to the state. If the transition function is strict, rows with a NULL argument are skipped. If
     /// the aggregate also has no initial value, the first non-NULL input becomes the state.
     pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
-        let SupportFunctions { forward, has_initial_value, .. } = &*self.functions;
+        let SupportFunctions { transition: forward, has_initial_value, .. } = &*self.functions;
         if forward.skips(arguments) {
             return Ok(());
         }
         self.count += 1;
         match arguments.first() {
             Some(first) if self.count == 1 && forward.row.strict && !has_initial_value => self.state = first.clone(),
-            _ => apply(forward, &mut self.state, self.functions.inputs_of(forward, arguments), runtime)?,
+            _ => advance_state(forward, &mut self.state, self.functions.inputs_of(forward, arguments), runtime)?,
         }
         if self.is_invertible() && self.state.is_null() {
             let message = "moving-aggregate transition function must not return null";
@@ -146,23 +146,23 @@ impl Transition {
             Some(inverse) if self.count > 1 => {
                 self.count -= 1;
                 let arguments = self.functions.inputs_of(inverse, arguments);
-                apply(inverse, &mut self.state, arguments, runtime).map(|()| !self.state.is_null())
+                advance_state(inverse, &mut self.state, arguments, runtime).map(|()| !self.state.is_null())
             }
             _ => Ok(false),
         }
     }
 
     pub fn result(&self, runtime: &Runtime<'_>) -> Result<Value> {
-        let Some((function, count)) = &self.functions.last else { return Ok(self.state.clone()) };
+        let Some((function, count)) = &self.functions.final_function else { return Ok(self.state.clone()) };
         let mut arguments = vec![self.state.clone()];
         arguments.resize(*count, Value::Null);
         // Only the type of the extra argument matters.
-        arguments.extend(self.functions.collation.filter(|_| takes_collation(function.row.oid)).map(Value::Oid));
+        arguments.extend(self.functions.collation_type.filter(|_| takes_collation(function.row.oid)).map(Value::Oid));
         function.call(&arguments, runtime)
     }
 }
 
-fn apply(function: &Function, state: &mut Value, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
     let old = std::mem::replace(state, Value::Null);
     *state = match arguments {
         [only] if function.fast_path.is_some() => function.call_binary(&old, only, runtime)?,

@@ -28,5 +28,5 @@ pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionS
         append_json(cast_type, &value, false, &runtime, &mut json)?;
         documents.push(Value::Text(json));
     }
-    Ok(any_array::wrap_forms(array(texts), array(documents)))
+    Ok(any_array::wrap_text_and_json(array(texts), array(documents)))
 }

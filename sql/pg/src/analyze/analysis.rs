@@ -11,9 +11,9 @@ use rupg_types::{Value, oid};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     analyze::{
-        binding::{BoundRules, ProductQuery},
+        binding::{ProductQuery, RuleRewriter},
         compat::column_privileges,
-        privileges::{self, Authorship},
+        privileges::{self, StatementOrigin},
         row_security,
     },
     compat::{
@@ -42,12 +42,12 @@ fn with_pg15_system_tables<'a>(
     path: &[String],
 ) -> Result<(Cow<'a, Node>, Arc<AnalyzerCatalog>)> {
     let mut node = Cow::Borrowed(&parsed.node);
-    crate::compat::temporary_routines::bypass(&mut node, names.catalog(), path);
+    crate::compat::temporary_routines::qualify_calls(&mut node, names.catalog(), path);
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((node, names));
     }
     let mut node = node.into_owned();
-    let names = system::put_into_text(&mut node, names, path)?;
+    let names = system::redirect_system_relations(&mut node, names, path)?;
     Ok((Cow::Owned(node), names))
 }
 
@@ -62,7 +62,7 @@ fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
         return Err(not_yet("a write to a table with rules in this place"));
     }
     let mut inner = Vec::new();
-    in_lists::children(node, &mut inner);
+    in_lists::push_children(node, &mut inner);
     inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
 }
 
@@ -91,7 +91,7 @@ fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
 
 /// If `error` says that a whole-row reference `name` cannot be cast to a row type, rewrites the reference to
 /// `ROW(name.*)`, which the analyser can cast. Returns `false` for any other error.
-fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
+fn expand_whole_row_cast(statement: &mut Node, error: &Error) -> bool {
     let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
     let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
     let is_there = |location: i32| usize::try_from(location) == Ok(place);
@@ -143,13 +143,13 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
-    let error = crate::compat::recursive_writes::error(statement, &error).unwrap_or(error);
+    let error = crate::compat::recursive_writes::translate_error(statement, &error).unwrap_or(error);
     let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
-    let error = pg15::later_cast_before(statement, fails).unwrap_or(error);
+    let error = pg15::find_preceding_newer_cast(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
     let mut nested =
-        calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate(&analyse(&call).ok()?));
+        calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate_error(&analyse(&call).ok()?));
     nested.find(is_before).unwrap_or(error)
 }
 
@@ -201,10 +201,12 @@ impl Statement {
         extended: bool,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Self> {
-        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(session_snapshot, &names))? {
+        if let Some((corrected, edits)) =
+            parsed.with_workarounds(declared, || Runtime::for_analysis(session_snapshot, &names))?
+        {
             let analysed = Self::new(&corrected, Arc::clone(&names), declared, extended, session_snapshot);
-            let mut statement = analysed.map_err(|error| edits.locate(error))?;
-            if parsed.has_collate && parsed.quotes.is_none() {
+            let mut statement = analysed.map_err(|error| edits.map_error_position(error))?;
+            if parsed.has_collate && parsed.quoting_edits.is_none() {
                 let clauses = collate::conflict_collations(&parsed.text[..parsed.range.end], &parsed.node);
                 names.match_arbiters(&mut statement.query, &clauses, &session_snapshot.schemas)?;
             }
@@ -213,7 +215,7 @@ impl Statement {
         let parameters = Params { types: declared.to_vec(), variable: extended };
         if let Some((written, edits)) = names.with_casts(parsed, &parameters, session_snapshot)? {
             return Self::new(&written, names, declared, extended, session_snapshot)
-                .map_err(|error| edits.locate(error));
+                .map_err(|error| edits.map_error_position(error));
         }
         parsed.later_syntax.clone().filter(|_| session_snapshot.user.authority.is_some()).map_or(Ok(()), Err)?;
         if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
@@ -221,50 +223,53 @@ impl Statement {
         }
         let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
         if let Node::MergeStmt(merge) = &*node {
-            merge_target::check(merge, &Runtime::naming(session_snapshot, &names))?;
+            merge_target::check(merge, &Runtime::for_analysis(session_snapshot, &names))?;
         }
         if has_rules(&names) {
-            check_rules(node.to_mut(), &Runtime::naming(session_snapshot, &names))?;
+            check_rules(node.to_mut(), &Runtime::for_analysis(session_snapshot, &names))?;
         }
-        if base_type::has_text(names.catalog()) {
+        if base_type::has_citext(names.catalog()) {
             base_type::mark_casts(node.to_mut());
         }
         if declared.contains(&oid::VOID) {
             drop_void_arguments(node.to_mut(), declared);
         }
         let condition = match super::arbiter_condition::has_parameter(&node) {
-            true => {
-                super::arbiter_condition::extend(node.to_mut(), &Runtime::naming(session_snapshot, &names), &|_| true)?
-            }
+            true => super::arbiter_condition::add_index_predicates(
+                node.to_mut(),
+                &Runtime::for_analysis(session_snapshot, &names),
+                &|_| true,
+            )?,
             false => None,
         };
         let mut may_imply = true;
         loop {
-            let analysed = Self::analysed(parsed, &names, session_snapshot, declared, &Authorship::User, |runtime| {
-                let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
-                column_privileges::omit_defaults(&mut query, Some(&*node), &names, runtime);
-                wait_policy::restore(query, &node, names.catalog())
-            });
-            match analysed.as_ref().err().and_then(json_subscripts::refused) {
-                Some(place) if json_subscripts::spell_out(node.to_mut(), place) => {}
-                _ if analysed.as_ref().is_err_and(|error| spell_out_row(node.to_mut(), error)) => {}
+            let analysed =
+                Self::from_parsed(parsed, &names, session_snapshot, declared, &StatementOrigin::User, |runtime| {
+                    let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
+                    column_privileges::exempt_defaulted_columns(&mut query, Some(&*node), &names, runtime);
+                    wait_policy::restore(query, &node, names.catalog())
+                });
+            match analysed.as_ref().err().and_then(json_subscripts::rejected_position) {
+                Some(place) if json_subscripts::rewrite_as_calls(node.to_mut(), place) => {}
+                _ if analysed.as_ref().is_err_and(|error| expand_whole_row_cast(node.to_mut(), error)) => {}
                 _ if analysed.as_ref().is_err_and(|error| any_array::cast_arguments(node.to_mut(), error)) => {}
                 _ if analysed.is_err() && crate::compat::rows::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
                     && std::mem::take(&mut may_imply)
-                    && super::arbiter_condition::add_implied(
+                    && super::arbiter_condition::add_implied_predicates(
                         node.to_mut(),
-                        &Runtime::naming(session_snapshot, &names),
+                        &Runtime::for_analysis(session_snapshot, &names),
                         &parameters,
                     ) => {}
                 _ => {
                     let analyse = |node: &Node| {
-                        rupg_analyze::analyze(node, &Runtime::naming(session_snapshot, &names), &parameters)
+                        rupg_analyze::analyze(node, &Runtime::for_analysis(session_snapshot, &names), &parameters)
                     };
                     let mut statement = analysed.map_err(|error| first_error(&node, error, analyse))?;
                     if let Some(condition) = &condition {
-                        let analysed =
-                            condition.analyse(statement.parameters(), &Runtime::naming(session_snapshot, &names))?;
+                        let analysed = condition
+                            .analyse(statement.parameters(), &Runtime::for_analysis(session_snapshot, &names))?;
                         statement.arbiter_condition = Some(Arc::new(analysed));
                     }
                     return Ok(statement);
@@ -285,21 +290,23 @@ impl Statement {
         if !has_rules(&names) {
             return Ok(None);
         }
-        if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(session_snapshot, &names))? {
+        if let Some((corrected, edits)) =
+            parsed.with_workarounds(declared, || Runtime::for_analysis(session_snapshot, &names))?
+        {
             return Self::by_rules(&corrected, names, declared, extended, session_snapshot)
-                .map_err(|error| edits.locate(error));
+                .map_err(|error| edits.map_error_position(error));
         }
         let parameters = Params { types: declared.to_vec(), variable: extended };
         if let Some((written, edits)) = names.with_casts(parsed, &parameters, session_snapshot)? {
             return Self::by_rules(&written, names, declared, extended, session_snapshot)
-                .map_err(|error| edits.locate(error));
+                .map_err(|error| edits.map_error_position(error));
         }
         let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
-        let rules = BoundRules::new(parsed.source().0, &names, session_snapshot)?;
+        let rules = RuleRewriter::new(parsed.source().0, &names, session_snapshot)?;
         if let Some(with) = rules.analyse_with(&node, &parameters).map_err(pg15::worded)? {
             let (product, query) = (with.product, with.query);
             let restored = |_: &Runtime<'_>| wait_policy::restore(query, &product.stmt, names.catalog());
-            let statement = Self::analysed(parsed, &names, session_snapshot, declared, &with.authorship, restored)?;
+            let statement = Self::from_parsed(parsed, &names, session_snapshot, declared, &with.authorship, restored)?;
             return Ok(Some((
                 vec![(statement, product.sets_tag)],
                 with.parameter_types,
@@ -313,29 +320,29 @@ impl Statement {
             let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
-            returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.complete(&mut query))?;
-            crate::compat::rules::rule_rows::compute_where_read(&mut query);
-            let analysed = Self::analysed(parsed, &names, session_snapshot, declared, &authorship, |_| {
+            returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.add_privileges(&mut query))?;
+            crate::compat::rules::rule_rows::inline_new_columns(&mut query);
+            let analysed = Self::from_parsed(parsed, &names, session_snapshot, declared, &authorship, |_| {
                 wait_policy::restore(query, &product.stmt, names.catalog())
             })?;
             Ok((analysed, product.sets_tag))
         };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
         // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
-        let original = rupg_analyze::analyze(&node, &Runtime::naming(session_snapshot, &names), &parameters);
+        let original = rupg_analyze::analyze(&node, &Runtime::for_analysis(session_snapshot, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
         Ok(Some((statements, types, ProductQuery::copy_error(&products))))
     }
 
-    fn analysed(
+    fn from_parsed(
         parsed: &ParsedStatement,
         names: &Arc<AnalyzerCatalog>,
         session_snapshot: &SessionSnapshot,
         declared: &[u32],
-        authorship: &Authorship,
+        authorship: &StatementOrigin,
         analyse: impl FnOnce(&Runtime<'_>) -> Result<Query>,
     ) -> Result<Self> {
-        let runtime = Runtime::naming(session_snapshot, names);
+        let runtime = Runtime::for_analysis(session_snapshot, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
         // Reject calls of functions that PostgreSQL 15 lacks. The rupg library's system views call some such `pg_…`
         // functions, so reject those only if their name appears in the user's SQL text.
@@ -346,48 +353,48 @@ impl Statement {
         if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_mentioned(**oid)) {
             return Err(pg15::undefined(*function));
         }
-        if let Some(error) = pg15::later_cast(&query).or_else(|| typed_too_late(&query)) {
+        if let Some(error) = pg15::newer_cast_error(&query).or_else(|| late_parameter_type_error(&query)) {
             return Err(error);
         }
         json_subscripts::type_error(&query).map_or(Ok(()), Err)?;
-        Self::settled_on(query, names, &runtime, Some(declared), authorship)
+        Self::from_analysed_query(query, names, &runtime, Some(declared), authorship)
     }
 
     /// Finishes an analysed query: checks privileges, applies row security, and substitutes FlareDB's system tables and
     /// functions. Fails with 0A000 for unsupported features.
-    pub(crate) fn settled_on(
+    pub(crate) fn from_analysed_query(
         mut query: Query,
         names: &Arc<AnalyzerCatalog>,
         runtime: &Runtime<'_>,
         declared: Option<&[u32]>,
-        authorship: &Authorship,
+        authorship: &StatementOrigin,
     ) -> Result<Self> {
-        nested_aggregate(&query).map_or(Ok(()), Err)?;
-        if !matches!(authorship, Authorship::Rules { .. } | Authorship::RulesAndWith { .. }) {
+        nested_aggregate_error(&query).map_or(Ok(()), Err)?;
+        if !matches!(authorship, StatementOrigin::Rules { .. } | StatementOrigin::RulesAndWith { .. }) {
             crate::compat::views::view_defaults::check(&query, runtime)?;
         }
         crate::compat::outer_references::check_lateral_target(&query)?;
         super::ctid_scans::check_page_ranges(&query)?;
-        super::ctid_scans::add_order(&mut query);
+        super::ctid_scans::add_ctid_order(&mut query);
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
             names.apply_casts(&mut query);
-            column_privileges::add_excluded(&mut query, runtime);
-            privileges::add_element_casts(&mut query);
+            column_privileges::require_excluded_select(&mut query, runtime);
+            privileges::add_element_cast_functions(&mut query);
             privileges::check_schemas(&query, authorship, runtime, &*authority)?;
             row_security::apply(&mut query, runtime, names, &*authority, authorship)?;
             refusal = privileges::check(&query, names, &*authority).err();
-            each_query(&mut query, &mut crate::functions::partition_classes::check_calls);
+            each_query(&mut query, &mut crate::functions::partition_classes::use_checked_calls);
         }
         query.perms.clear();
         expand_defaults(&mut query, names);
         base_type::retype(&mut query, names.catalog(), declared);
         base_type::lower(&mut query, names.catalog())?;
-        each_query(&mut query, &mut |query| check_elements(query, names));
-        each_query(&mut query, &mut |query| crate::compat::nested_domains::put_in(query, names.catalog()));
+        each_query(&mut query, &mut |query| add_element_domain_checks(query, names));
+        each_query(&mut query, &mut |query| crate::compat::nested_domains::add_checks(query, names.catalog()));
         try_visit_mut(&mut query, |query| {
             function_alias::check(query)?;
-            group_keys::check(query)?;
+            group_keys::check_no_window_function(query)?;
             crate::compat::outer_references::check_direct_arguments(query)?;
             check_view_upsert(query, names)?;
             row_domains::check(query)?;
@@ -397,15 +404,16 @@ impl Statement {
                 .try_for_each(|relation| column_definitions::attach(relation, overrides::takes_column_list))
         })?;
         try_visit_mut(&mut query, crate::analyze::current_of::lower)?;
-        crate::parse::walk::visit_mut(&mut query, &mut crate::functions::column_size::mark_stored);
-        each_query(&mut query, &mut overrides::put_in);
-        let collations = collations::put_in(&mut query, names, runtime, || rupg_func::Session::schemas(runtime))?;
+        crate::parse::walk::visit_mut(&mut query, &mut crate::functions::column_size::use_stored_variant);
+        each_query(&mut query, &mut overrides::replace_in_query);
+        let collations =
+            collations::apply_to_query(&mut query, names, runtime, || rupg_func::Session::schemas(runtime))?;
         let collations =
             collations.into_iter().map(|collation| (collation.collation(), collation.is_conflict())).collect();
-        let names = system::put_in(&mut query, names)?;
-        system::settle_table_oids(&mut query);
-        let statement = Statement { query, names, refusal, collations, arbiter_condition: None };
-        statement.check()?;
+        let names = system::replace_catalog_tables(&mut query, names)?;
+        system::rewrite_table_oids(&mut query);
+        let statement = Statement { query, names, privilege_error: refusal, collations, arbiter_condition: None };
+        statement.check_supported()?;
         statement.check_xmax_uses()?;
         statement.check_snapshot_uses()?;
         Ok(statement)
@@ -426,10 +434,12 @@ impl Statement {
     }
 
     /// Rejects syntax newer than PostgreSQL 15 with 42601, and unsupported features with 0A000.
-    fn check(&self) -> Result<()> {
+    fn check_supported(&self) -> Result<()> {
         let query = &self.query;
         match &query.write {
-            Some(write) if write.merge.as_ref().is_some_and(|merge| merge.clauses.iter().any(by_source)) => {
+            Some(write)
+                if write.merge.as_ref().is_some_and(|merge| merge.clauses.iter().any(is_not_matched_by_source)) =>
+            {
                 Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"BY\""))
             }
             Some(write) if write.merge.is_some() && write.returning.is_some() => {
@@ -452,7 +462,7 @@ fn expand_defaults(query: &mut Query, names: &AnalyzerCatalog) {
     let function_of = |part: &Expr| if let ExprKind::Func(call) = &part.kind { Some(call.oid) } else { None };
     let mut needs_pass = |part: &Expr, _: usize| {
         let is_marker = function_of(part).and_then(builtin::proc_by_oid).is_some_and(|row| row.name == collate::MARKER);
-        (is_marker || base_type::within(part.ty).is_some()).then_some(())
+        (is_marker || base_type::find_through_arrays(part.ty).is_some()).then_some(())
     };
     let mut called = Vec::new();
     let mut expand = |expr: &mut Expr, _: usize| {
@@ -480,7 +490,7 @@ fn expand_defaults(query: &mut Query, names: &AnalyzerCatalog) {
 }
 
 /// Returns 42P08 for a query like `$1 IS NULL OR a = $1`, where a parameter gets its type only after a null test.
-fn typed_too_late(query: &Query) -> Option<Error> {
+fn late_parameter_type_error(query: &Query) -> Option<Error> {
     let is_late = |expr: &Expr| match &expr.kind {
         ExprKind::NullTest(operand, _)
             if let (ExprKind::Param(number), oid::UNKNOWN) = (&operand.kind, operand.ty)
@@ -497,7 +507,7 @@ fn typed_too_late(query: &Query) -> Option<Error> {
 
 /// Rewrites each cast to an array of a domain, so that every element is checked against the domain's constraints. The
 /// rupg library's analyser omits these checks.
-fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
+fn add_element_domain_checks(query: &mut Query, names: &AnalyzerCatalog) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
         element.domain.as_ref().map(|domain| (element.oid, (domain.base, domain.typmod)))
@@ -507,7 +517,7 @@ fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
             if let ExprKind::Relabel(arg, form) = &expr.kind
                 && let Some((domain, base)) = domain_of(expr.ty).filter(|_| arg.ty != expr.ty)
             {
-                let checked = ExprKind::CoerceToDomain(Box::new(fitted_element(base, *form)), *form);
+                let checked = ExprKind::CoerceToDomain(Box::new(element_typmod_coercion(base, *form)), *form);
                 expr.kind = ExprKind::ArrayCoerce {
                     arg: arg.clone(),
                     element: Box::new(Expr::new(checked, domain)),
@@ -520,7 +530,7 @@ fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
 }
 
 /// Builds the expression that applies a domain's type modifier, such as the 4 of `varchar(4)`, to one array element.
-fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
+fn element_typmod_coercion((base, type_mod): (u32, i32), form: CastForm) -> Expr {
     let element = Expr::new(ExprKind::CaseTest, base);
     let fits = builtin::cast(base, base).filter(|_| type_mod >= 0).and_then(|cast| builtin::proc_by_oid(cast.func));
     let Some(fits) = fits else { return element };
@@ -531,13 +541,13 @@ fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
     Expr::new(ExprKind::Func(Func { oid: fits.oid, args, form: FuncForm::Call, variadic: false, retset: false }), base)
 }
 
-fn by_source(clause: &MergeClause) -> bool {
+fn is_not_matched_by_source(clause: &MergeClause) -> bool {
     clause.kind == MatchKind::NotMatchedBySource
 }
 
 /// Returns the error 42803 if an aggregate's argument has a subquery with another aggregate of the same query level, as
 /// in `sum((SELECT min(outer.x) FROM …))`.
-fn nested_aggregate(query: &Query) -> Option<Error> {
+fn nested_aggregate_error(query: &Query) -> Option<Error> {
     let mut found = None;
     visit(query, &mut |query| {
         for expr in query.exprs() {

@@ -25,14 +25,14 @@ use crate::{
 /// The original index condition of an INSERT, as the only column of a query over the table.
 pub(super) struct ParsedCondition(Node);
 
-fn inference(insert: &InsertStmt) -> Option<&InferClause> {
+fn infer_clause(insert: &InsertStmt) -> Option<&InferClause> {
     insert.onConflictClause.as_ref()?.infer.as_deref()
 }
 
 /// Returns whether a statement is an INSERT with a parameter in its index condition.
 pub(super) fn has_parameter(statement: &Node) -> bool {
     let (Node::InsertStmt(insert), mut found) = (statement, false) else { return false };
-    if let Some(mut condition) = inference(insert).and_then(|infer| infer.whereClause.clone()) {
+    if let Some(mut condition) = infer_clause(insert).and_then(|infer| infer.whereClause.clone()) {
         each_node(&mut condition, &mut |node| found |= matches!(node, Node::ParamRef(_)));
     }
     found
@@ -76,29 +76,29 @@ fn reads_row(expr: &Expr) -> bool {
 }
 
 /// Extends each index condition in `statement` by the predicates that it implies. Returns whether there was any.
-pub(super) fn add_implied(statement: &mut Node, runtime: &Runtime<'_>, parameters: &Params) -> bool {
+pub(super) fn add_implied_predicates(statement: &mut Node, runtime: &Runtime<'_>, parameters: &Params) -> bool {
     let mut is_changed = false;
     each_node(statement, &mut |part| {
         let Node::InsertStmt(insert) = &*part else { return };
-        let Some(query) = ParsedCondition::of(insert) else { return };
+        let Some(query) = ParsedCondition::from_insert(insert) else { return };
         // An invalid condition is reported by the analysis of the statement.
         let Ok(fact) = query.analyse(&parameters.types, runtime) else { return };
         let is_implied =
             |stored: &str| rupg_analyze::node::read(stored).is_ok_and(|claim| implies(&[&fact], &claim, &reads_row));
-        is_changed |= matches!(extend(part, runtime, &is_implied), Ok(Some(_)));
+        is_changed |= matches!(add_index_predicates(part, runtime, &is_implied), Ok(Some(_)));
     });
     is_changed
 }
 
 /// Adds predicates of the table's partial unique indexes to the index condition of an INSERT: those whose stored form
 /// `is_wanted`. Returns `None` if there are none.
-pub(super) fn extend(
+pub(super) fn add_index_predicates(
     statement: &mut Node,
     runtime: &Runtime<'_>,
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> Result<Option<ParsedCondition>> {
     let Node::InsertStmt(insert) = statement else { return Ok(None) };
-    let original = ParsedCondition::of(insert);
+    let original = ParsedCondition::from_insert(insert);
     let (Some(relation), Some(catalog)) = (insert.relation.clone(), Env::catalog(runtime)) else { return Ok(None) };
     let name = Vec::from_iter(relation.schemaname.as_deref().into_iter().chain(relation.relname.as_deref()));
     let Ok(Some(table)) = rupg_analyze::relation_by_names(runtime, &name) else { return Ok(None) };
@@ -125,8 +125,8 @@ pub(super) fn extend(
 
 impl ParsedCondition {
     /// Returns `None` if the statement has no index condition.
-    fn of(insert: &InsertStmt) -> Option<Self> {
-        let target = ResTarget { val: Some(inference(insert)?.whereClause.clone()?), ..ResTarget::default() };
+    fn from_insert(insert: &InsertStmt) -> Option<Self> {
+        let target = ResTarget { val: Some(infer_clause(insert)?.whereClause.clone()?), ..ResTarget::default() };
         let query = SelectStmt {
             targetList: vec![Some(Node::ResTarget(Box::new(target)))],
             fromClause: vec![Some(Node::RangeVar(insert.relation.clone()?))],

@@ -22,7 +22,7 @@ impl AnalyzerCatalog {
             let derived = match usize::try_from(*number - 1) {
                 Ok(position) => self.column_collation((info.table, position), column.ty),
                 Err(_) => match exprs.next() {
-                    Some(mut expr) => collations::put_into_expression(&mut expr, info.table, self)?.collation(),
+                    Some(mut expr) => collations::apply_to_expression(&mut expr, info.table, self)?.collation(),
                     None => None,
                 },
             };
@@ -47,7 +47,9 @@ impl AnalyzerCatalog {
             };
             for clause in clauses.iter().filter(|clause| clause.table == write.name) {
                 let collation = self.find_collation(&clause.name, schemas)?.oid;
-                conflict.arbiters.retain(|at| self.has_key(write.unique[*at].oid, clause.column.as_deref(), collation));
+                conflict
+                    .arbiters
+                    .retain(|at| self.has_collated_key(write.unique[*at].oid, clause.column.as_deref(), collation));
             }
             let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
             match conflict.arbiters.is_empty() {
@@ -58,7 +60,7 @@ impl AnalyzerCatalog {
     }
 
     /// Returns true if an index has a key with this collation on the named column, or else on an expression.
-    fn has_key(&self, index: u32, column: Option<&str>, collation: u32) -> bool {
+    fn has_collated_key(&self, index: u32, column: Option<&str>, collation: u32) -> bool {
         let Some(info) = self.catalog().relation(index).and_then(|relation| relation.index.as_ref()) else {
             return false;
         };

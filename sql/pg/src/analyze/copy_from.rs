@@ -19,7 +19,7 @@ impl CallScope {
     /// supplies the copied `rows` as a transition table.
     pub fn of_copy(rows: TransitionRows) -> Self {
         let mut scope = CallScope::default();
-        scope.tables.push(TransitionTable { name: ROWS.to_owned(), relation: 0, rows });
+        scope.transition_tables.push(TransitionTable { name: ROWS.to_owned(), relation: 0, rows });
         scope
     }
 }

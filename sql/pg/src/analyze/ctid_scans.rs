@@ -25,14 +25,14 @@ fn is_ctid(expr: &Expr) -> bool {
 }
 
 /// If `condition` compares `ctid` by `function`, returns the other operand.
-fn bound(condition: &Expr, function: u32) -> Option<&Expr> {
+fn ctid_bound(condition: &Expr, function: u32) -> Option<&Expr> {
     let ExprKind::Func(call) = &condition.kind else { return None };
     let [column, value] = &call.args[..] else { return None };
     (call.oid == function && is_ctid(column)).then_some(value)
 }
 
 /// Returns whether a `tid` is a parameter, or the end of a page other than the highest one.
-fn may_end_page(tid: &Expr) -> bool {
+fn may_be_page_end(tid: &Expr) -> bool {
     match &tid.kind {
         ExprKind::Const(Value::Int8(packed)) => *packed as u16 == u16::MAX && (*packed >> 16) < i64::from(u32::MAX),
         other => matches!(other, ExprKind::Param(_)),
@@ -44,8 +44,8 @@ fn may_end_page(tid: &Expr) -> bool {
 pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
     let mut is_page_range = |expr: &Expr, _: usize| {
         let ExprKind::Bool(BoolOp::And, parts) = &expr.kind else { return None };
-        let has_start = parts.iter().any(|part| bound(part, TID_GE).is_some());
-        (has_start && parts.iter().any(|part| bound(part, TID_LE).is_some_and(may_end_page))).then_some(())
+        let has_start = parts.iter().any(|part| ctid_bound(part, TID_GE).is_some());
+        (has_start && parts.iter().any(|part| ctid_bound(part, TID_LE).is_some_and(may_be_page_end))).then_some(())
     };
     let mut is_found = false;
     visit(query, &mut |query| {
@@ -60,7 +60,7 @@ pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
 
 /// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
 /// and tools resume an interrupted copy after the last `ctid` that they have received.
-pub(super) fn add_order(query: &mut Query) {
+pub(super) fn add_ctid_order(query: &mut Query) {
     let is_plain_scan = matches!(&query.relations[..], [table] if oids::id_of(table.oid).is_some())
         && query.write.is_none()
         && query.limit.is_none()

@@ -43,7 +43,7 @@ pub fn is_hidden_column(target: &Target) -> bool {
     target.junk && target.name == HIDDEN
 }
 
-fn column(relation: usize, attnum: i16, type_oid: u32) -> Expr {
+fn column_ref(relation: usize, attnum: i16, type_oid: u32) -> Expr {
     Expr::new(ExprKind::Var(Var { relation, attnum, levels_up: 0 }), type_oid)
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn lower(query: &mut Query) -> Result<()> {
                 let only = Expr::new(ExprKind::Const(Value::Bool(only)), oid::BOOL);
                 let args = cursor.args.iter().take(1).cloned().chain([table, only]).collect();
                 let key = Expr::new(ExprKind::Func(plain_call(OWN_FUNCTIONS + current_of::OID, args)), oid::BYTEA);
-                let equal = plain_call(BYTEA_EQUAL.1, vec![column(0, CTID, oid::BYTEA), key]);
+                let equal = plain_call(BYTEA_EQUAL.1, vec![column_ref(0, CTID, oid::BYTEA), key]);
                 expr.kind = ExprKind::Func(Func { form: FuncForm::Operator(BYTEA_EQUAL.0), ..equal });
                 is_found = true;
             }
@@ -73,7 +73,7 @@ pub(crate) fn lower(query: &mut Query) -> Result<()> {
 impl Statement {
     /// Returns the positions of the relations whose current row a cursor over this query is on (manual, DECLARE): those
     /// of its locking clause, or else the only one of a query without joins and groups.
-    fn scanned_by_cursor(&self) -> Vec<usize> {
+    fn cursor_relation_indexes(&self) -> Vec<usize> {
         let query = &self.query;
         let merges_rows = query.grouped || !query.distinct.is_empty() || !query.windows.is_empty();
         if query.write.is_some() || query.set_op.is_some() || merges_rows {
@@ -88,7 +88,7 @@ impl Statement {
     }
 
     fn cursor_relations(&self) -> impl Iterator<Item = (usize, CursorTable)> {
-        self.scanned_by_cursor().into_iter().filter_map(|at| {
+        self.cursor_relation_indexes().into_iter().filter_map(|at| {
             let relation = self.query.relations.get(at)?;
             let is_table = relation.subquery.is_none() && self.names.tables().any(|table| table == relation.oid);
             is_table.then_some((at, CursorTable { oid: relation.oid, only: relation.only }))
@@ -124,7 +124,7 @@ impl Statement {
     /// Returns whether a cursor over this query takes its rows from a view or a subquery, whose tables have no hidden
     /// columns.
     pub fn has_cursor_subquery(&self) -> bool {
-        self.scanned_by_cursor().into_iter().any(|at| self.query.relations[at].subquery.is_some())
+        self.cursor_relation_indexes().into_iter().any(|at| self.query.relations[at].subquery.is_some())
     }
 
     /// Returns this query with the hidden columns of [`Statement::cursor_tables`]; `None` if there are none.
@@ -138,12 +138,12 @@ impl Statement {
                 let relation_column = self.query.relations[at].columns.get(*place)?;
                 Some(Expr {
                     typmod: relation_column.typmod,
-                    ..column(at, i16::try_from(place + 1).ok()?, relation_column.ty)
+                    ..column_ref(at, i16::try_from(place + 1).ok()?, relation_column.ty)
                 })
             };
             match primary_key {
                 Some(places) => hidden.extend(places.iter().map(key_column).collect::<Option<Vec<_>>>()?),
-                None => hidden.extend([column(at, TABLE_OID, oid::OID), column(at, CTID, oid::BYTEA)]),
+                None => hidden.extend([column_ref(at, TABLE_OID, oid::OID), column_ref(at, CTID, oid::BYTEA)]),
             }
         }
         (!hidden.is_empty()).then(|| {

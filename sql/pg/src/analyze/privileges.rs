@@ -24,7 +24,7 @@ const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
 /// Where a statement's text came from: the user, or a stored definition. Stored text needs no schema USAGE check,
 /// because that was done when it was stored.
-pub(crate) enum Authorship {
+pub(crate) enum StatementOrigin {
     /// The user wrote the whole statement.
     User,
     /// The statement is part of an SQL-standard function body (RETURN or BEGIN ATOMIC).
@@ -47,22 +47,22 @@ pub(crate) enum Authorship {
     },
 }
 
-impl Authorship {
+impl StatementOrigin {
     /// Returns the oids of the tables or views whose rewrite rules produced the statement, starting with the rule that
     /// fired last. Empty if no rule was applied.
     pub(crate) fn rule_relations(&self) -> &[u32] {
-        if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
+        if let StatementOrigin::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
     }
 }
 
 /// Returns whose privileges `perm` is checked against. `Some(oid)` means the owner of that view, or of that table with
 /// a rule. `None` means the current user.
-pub(crate) fn checked_as(perm: &PermInfo) -> Option<u32> {
+pub(crate) fn check_as_role(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
 
 /// Adds the functions that cast the elements of arrays to those that the statement calls. The analyser omits them.
-pub(crate) fn add_element_casts(query: &mut Query) {
+pub(crate) fn add_element_cast_functions(query: &mut Query) {
     let mut called = Vec::new();
     for (expr, depth) in query.all_exprs(0) {
         expr.find(depth, &mut |expr, _| {
@@ -82,29 +82,29 @@ pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Auth
     // Skip the relations read through system views, which belong to the bootstrap superuser.
     for perm in query.perms.iter().filter(|perm| perm.required != 0 && perm.check_as != OWNER) {
         authority.check_relation(&RelationUse {
-            relation: if is_system(perm.relid) { system::shown_oid(perm.relid) } else { perm.relid },
+            relation: if is_system(perm.relid) { system::client_oid(perm.relid) } else { perm.relid },
             name: names.catalog().relation(perm.relid).map_or("", |relation| &relation.name),
-            through: checked_as(perm),
+            through: check_as_role(perm),
             required: perm.required,
             selected: &perm.selected,
             inserted: &perm.inserted,
             updated: &perm.updated,
         })?;
     }
-    query.funcs.iter().try_for_each(|function| authority.check_execute(overrides::original(*function)))
+    query.funcs.iter().try_for_each(|function| authority.check_execute(overrides::original_oid(*function)))
 }
 
 /// Checks USAGE on the schemas of the relations and functions that the statement's own text names.
 pub(crate) fn check_schemas(
     query: &Query,
-    authorship: &Authorship,
+    authorship: &StatementOrigin,
     env: &Runtime<'_>,
     authority: &dyn Authority,
 ) -> Result<()> {
     let end = match authorship {
-        Authorship::User => usize::MAX,
-        Authorship::StandardBody => return Ok(()),
-        Authorship::Rules { offset, .. } | Authorship::RulesAndWith { offset } => *offset,
+        StatementOrigin::User => usize::MAX,
+        StatementOrigin::StandardBody => return Ok(()),
+        StatementOrigin::Rules { offset, .. } | StatementOrigin::RulesAndWith { offset } => *offset,
     };
     let mut named_perms = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named_perms.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
@@ -135,7 +135,7 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], check: &dyn Fn(u32
         };
         // Skip calls without a source location: they come from a stored expression, such as a default.
         if let (Some(function), Some(_)) = (called, expr.location.filter(|at| (1..end).contains(at))) {
-            check(overrides::original(function)).map_err(|error| error.with_position(expr.location))?;
+            check(overrides::original_oid(function)).map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
     }

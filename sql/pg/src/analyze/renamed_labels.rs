@@ -30,7 +30,9 @@ impl Statement {
                 if let (ExprKind::Const(value), Some(location), Some(_)) =
                     (&expr.kind, expr.location, object_of(expr.ty))
                 {
-                    constants.extend(tokens.at(location as i32).map(|at| (&tokens.all[at], expr.ty, value.clone())));
+                    constants.extend(
+                        tokens.token_index(location as i32).map(|at| (&tokens.all[at], expr.ty, value.clone())),
+                    );
                 }
             });
             for (literal, type_oid, value) in constants {

@@ -11,7 +11,7 @@ use crate::{
     ddl::RowFilter,
     oids::{definer_of_type, object_of, oid_of},
     parse::{
-        parsed::{parse, qualified},
+        parsed::{parse, qualified_name},
         walk::each_node,
     },
     runtime::Runtime,
@@ -21,7 +21,7 @@ use crate::{
 impl RowFilter {
     /// Returns the error (0A000) for a row filter that uses a collation of CREATE COLLATION.
     pub fn collation_refusal(&self) -> Error {
-        refusal("User-defined collations are not allowed.", Some(self.position))
+        invalid_filter_error("User-defined collations are not allowed.", Some(self.position))
     }
 }
 
@@ -32,7 +32,7 @@ impl AnalyzerCatalog {
         let missing_error = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid_of(table)).ok_or_else(missing_error)?;
         let mut select =
-            parse(&format!("SELECT FROM ONLY {}", qualified(schema, name)))?.pop().ok_or_else(missing_error)?.node;
+            parse(&format!("SELECT FROM ONLY {}", qualified_name(schema, name)))?.pop().ok_or_else(missing_error)?.node;
         let mut condition = filter.node.clone();
         each_node(&mut condition, &mut |node| {
             while let Node::CollateClause(clause) = node
@@ -44,29 +44,31 @@ impl AnalyzerCatalog {
         if let Node::SelectStmt(select) = &mut select {
             select.whereClause = Some(condition);
         }
-        let query = rupg_analyze::analyze(&select, &Runtime::naming(session_snapshot, self), &Params::default())
+        let query = rupg_analyze::analyze(&select, &Runtime::for_analysis(session_snapshot, self), &Params::default())
             .map_err(|error| match error.message().strip_prefix("argument of WHERE") {
                 Some(rest) => Error::new(error.state(), format!("argument of PUBLICATION WHERE{rest}"))
                     .with_position(error.position()),
                 None => pg15::worded(error),
             })?;
         let Some(condition) = &query.filter else { return Ok(()) };
-        condition.find(0, &mut |expr, _| Some(refusal(violation(expr)?, start(expr)))).map_or(Ok(()), Err)
+        condition
+            .find(0, &mut |expr, _| Some(invalid_filter_error(disallowed_reason(expr)?, start_offset(expr))))
+            .map_or(Ok(()), Err)
     }
 }
 
-fn refusal(detail: &str, position: Option<usize>) -> Error {
+fn invalid_filter_error(detail: &str, position: Option<usize>) -> Error {
     let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid publication WHERE expression");
     error.with_detail(detail.to_owned()).with_position(position)
 }
 
 /// Returns the byte offset at which an expression begins.
-fn start(expr: &Expr) -> Option<usize> {
-    expr.children().into_iter().filter_map(start).chain(expr.location).min()
+fn start_offset(expr: &Expr) -> Option<usize> {
+    expr.children().into_iter().filter_map(start_offset).chain(expr.location).min()
 }
 
 /// Returns why the top node of `expr` is not allowed in a row filter, if it is not.
-fn violation(expr: &Expr) -> Option<&'static str> {
+fn disallowed_reason(expr: &Expr) -> Option<&'static str> {
     let function = match &expr.kind {
         ExprKind::Var(column) if column.attnum < 0 => return Some("System columns are not allowed."),
         ExprKind::Func(call) if matches!(call.form, FuncForm::Operator(oid) if object_of(oid).is_some()) => {

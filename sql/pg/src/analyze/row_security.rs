@@ -21,11 +21,11 @@ use rupg_types::{Value, oid::BOOL};
 
 use crate::{
     AnalyzerCatalog,
-    analyze::{privileges, privileges::Authorship},
+    analyze::{privileges, privileges::StatementOrigin},
     catalog::authority::{Authority, Policy},
     oids::{INFORMATION_SCHEMA_NAME, id_of, object_of, oid_of_relation},
     parse::{
-        parsed::{parse, qualified},
+        parsed::{parse, qualified_name},
         walk::clauses_mut,
     },
     query::statement::RowCheck,
@@ -36,16 +36,16 @@ use crate::{
 
 /// An SQL command that a policy can apply to: its code in `pg_policy.polcmd`, and its privilege bit.
 #[derive(Clone, Copy)]
-struct Command(u8, u32);
+struct PolicyCommand(u8, u32);
 
-const INSERT: Command = Command(b'a', 1);
-const SELECT: Command = Command(b'r', 2);
-const UPDATE: Command = Command(b'w', 4);
-const DELETE: Command = Command(b'd', 8);
+const INSERT: PolicyCommand = PolicyCommand(b'a', 1);
+const SELECT: PolicyCommand = PolicyCommand(b'r', 2);
+const UPDATE: PolicyCommand = PolicyCommand(b'w', 4);
+const DELETE: PolicyCommand = PolicyCommand(b'd', 8);
 
 /// Selects one of the two conditions of a policy.
 #[derive(Clone, Copy, PartialEq)]
-enum Clause {
+enum PolicyClause {
     Using,
     /// WITH CHECK, or USING where the policy has no WITH CHECK.
     Check,
@@ -77,25 +77,34 @@ pub(crate) fn apply(
     runtime: &Runtime<'_>,
     names: &AnalyzerCatalog,
     authority: &dyn Authority,
-    authorship: &Authorship,
+    authorship: &StatementOrigin,
 ) -> Result<()> {
     let mut applies = false;
     for perm in &query.perms {
-        applies |= authority.policies(perm.relid, privileges::checked_as(perm))?.is_some();
+        applies |= authority.policies(perm.relid, privileges::check_as_role(perm))?.is_some();
     }
     if !applies {
         return Ok(());
     }
-    if matches!(authorship, Authorship::RulesAndWith { .. }) {
+    if matches!(authorship, StatementOrigin::RulesAndWith { .. }) {
         return Err(crate::parse::parsed::not_yet("row security for a statement with rules and with writes in WITH"));
     }
     let (perms, funcs) = (std::mem::take(&mut query.perms), std::mem::take(&mut query.funcs));
-    let rule_conditions = if let Authorship::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
+    let rule_conditions =
+        if let StatementOrigin::Rules { conditions, .. } = authorship { &conditions[..] } else { &[] };
     let rules = authorship.rule_relations().iter();
-    let mut rewrite =
-        PolicyRewriter { runtime, names, authority, perms, funcs, expanding: Vec::new(), rules, rule_conditions };
-    let through = rewrite.rules.next().copied();
-    rewrite.statement(query, through)?;
+    let mut rewrite = PolicyRewriter {
+        runtime,
+        names,
+        authority,
+        perms,
+        funcs,
+        expansion_stack: Vec::new(),
+        rule_relations: rules,
+        rule_conditions,
+    };
+    let through = rewrite.rule_relations.next().copied();
+    rewrite.rewrite_statement(query, through)?;
     (query.perms, query.funcs) = (rewrite.perms, rewrite.funcs);
     Ok(())
 }
@@ -108,31 +117,31 @@ struct PolicyRewriter<'a> {
     funcs: Vec<u32>,
     /// The stack of tables whose policy conditions are being expanded. A table that occurs twice has a recursive
     /// policy.
-    expanding: Vec<u32>,
+    expansion_stack: Vec<u32>,
     /// If rewrite rules produced the statement: the oids of the tables or views with those rules, outermost first. A
     /// rule's action is subject to the policies that apply to the owner of the rule's table or view.
-    rules: std::slice::Iter<'a, u32>,
+    rule_relations: std::slice::Iter<'a, u32>,
     /// The rules on the statement's target table, as `(table oid, range of source locations in the rule's text)`; see
-    /// [`Authorship::Rules`]. Empty while a view is being visited, because locations then refer to the view's text.
+    /// [`StatementOrigin::Rules`]. Empty while a view is being visited, because locations then refer to the view's text.
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
 impl PolicyRewriter<'_> {
     /// Adds the row security policies to a query or a data-modifying statement. `through` selects the role whose
     /// policies apply: the owner of the relation with that oid, or the current user if it is `None`.
-    fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
-        let Some(mut write) = query.write.take() else { return self.query(query, through, RowSource::Read) };
+    fn rewrite_statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
+        let Some(mut write) = query.write.take() else { return self.rewrite_query(query, through, RowSource::Read) };
         let source = if write.kind == WriteKind::Insert { RowSource::Read } else { RowSource::Target(&write) };
-        self.query(query, through, source)?;
-        clauses_mut(&mut write).try_for_each(|clause| self.query(clause, through, RowSource::Given))?;
-        query.ctes.extend(self.checks(&write, through)?);
+        self.rewrite_query(query, through, source)?;
+        clauses_mut(&mut write).try_for_each(|clause| self.rewrite_query(clause, through, RowSource::Given))?;
+        query.ctes.extend(self.write_checks(&write, through)?);
         query.write = Some(write);
         Ok(())
     }
 
-    fn query(&mut self, query: &mut Query, through: Option<u32>, source: RowSource<'_>) -> Result<()> {
-        query.exprs_mut().into_iter().try_for_each(|expr| self.subqueries(expr, through))?;
-        query.ctes.iter_mut().try_for_each(|cte| self.statement(&mut cte.query, through))?;
+    fn rewrite_query(&mut self, query: &mut Query, through: Option<u32>, source: RowSource<'_>) -> Result<()> {
+        query.exprs_mut().into_iter().try_for_each(|expr| self.rewrite_subqueries(expr, through))?;
+        query.ctes.iter_mut().try_for_each(|cte| self.rewrite_statement(&mut cte.query, through))?;
         for at in 0..query.relations.len() {
             let source = if at > 0 && matches!(source, RowSource::Target(_) | RowSource::RuleRows) {
                 RowSource::Read
@@ -140,46 +149,48 @@ impl PolicyRewriter<'_> {
                 source
             };
             let locked = query.row_marks.iter().any(|mark| mark.relation == at);
-            let fires_rule = crate::compat::rules::rule_rows::is_rule_rows(&query.relations[at]);
+            let fires_rule = crate::compat::rules::rule_rows::is_old_new_subquery(&query.relations[at]);
             let Relation { oid, subquery, cte, .. } = &mut query.relations[at];
             let conditions = match (subquery, source) {
                 (Some(view), _) if *oid != 0 => {
                     let outside = std::mem::take(&mut self.rule_conditions);
-                    self.query(view, self.reader_in(*oid), RowSource::Read)?;
+                    self.rewrite_query(view, self.view_reader_role(*oid), RowSource::Read)?;
                     self.rule_conditions = outside;
                     Vec::new()
                 }
                 (Some(inner), _) if fires_rule => {
-                    let through = self.rules.next().copied();
-                    self.query(inner, through, RowSource::RuleRows).map(|()| Vec::new())?
+                    let through = self.rule_relations.next().copied();
+                    self.rewrite_query(inner, through, RowSource::RuleRows).map(|()| Vec::new())?
                 }
-                (Some(inner), _) => self.query(inner, through, source).map(|()| Vec::new())?,
+                (Some(inner), _) => self.rewrite_query(inner, through, source).map(|()| Vec::new())?,
                 _ if id_of(*oid).is_none() || cte.is_some() => continue,
                 (None, RowSource::Given) => continue,
-                (None, RowSource::Target(write)) => self.of_target(write, through)?,
+                (None, RowSource::Target(write)) => self.target_conditions(write, through)?,
                 (None, RowSource::RuleRows) => {
-                    let mut own_perms =
-                        self.perms.iter().filter(|perm| perm.relid == *oid && privileges::checked_as(perm) == through);
+                    let mut own_perms = self
+                        .perms
+                        .iter()
+                        .filter(|perm| perm.relid == *oid && privileges::check_as_role(perm) == through);
                     let is_updated = own_perms.any(|perm| perm.required & UPDATE.1 != 0);
-                    self.of_read(*oid, through, locked || is_updated)?
+                    self.read_conditions(*oid, through, locked || is_updated)?
                 }
-                (None, RowSource::Read) => self.of_read(*oid, through, locked)?,
+                (None, RowSource::Read) => self.read_conditions(*oid, through, locked)?,
             };
             if !conditions.is_empty() {
-                add_gate(query, at, conditions)?;
+                add_security_join(query, at, conditions)?;
             }
         }
         Ok(())
     }
 
-    fn subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
+    fn rewrite_subqueries(&mut self, expr: &mut Expr, through: Option<u32>) -> Result<()> {
         let mut result = Ok(());
         expr.each_mut(0, &mut |expr, depth| {
-            let location = expr.location.filter(|_| self.expanding.is_empty()).unwrap_or(0);
+            let location = expr.location.filter(|_| self.expansion_stack.is_empty()).unwrap_or(0);
             if let (ExprKind::SubLink(link), 0, Ok(())) = (&mut expr.kind, depth, &result) {
                 let rule = self.rule_conditions.iter().find(|(_, text)| text.contains(&location));
                 let through = rule.map(|(relation, _)| *relation).or(through);
-                result = self.query(&mut link.query, through, RowSource::Read);
+                result = self.rewrite_query(&mut link.query, through, RowSource::Read);
             }
             depth > 0
         });
@@ -188,25 +199,28 @@ impl PolicyRewriter<'_> {
 
     /// Returns the role whose row security policies apply to the tables that `view` reads. `Some(view)` means the
     /// view's owner. `None` means the current user, and is returned for `security_invoker` views and system views.
-    fn reader_in(&self, view: u32) -> Option<u32> {
+    fn view_reader_role(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
-    fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
+    fn read_conditions(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
         // Find the roles that read `table` from the statement's privilege entries, because the query tree may not show
         // them. For example, a write through a view inlines the view's subqueries, but they still run as the view's
         // owner.
         let readers: Vec<_> =
-            self.perms.iter().filter(|perm| perm.relid == table).map(privileges::checked_as).collect();
+            self.perms.iter().filter(|perm| perm.relid == table).map(privileges::check_as_role).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
-        let required: &[_] =
-            if locked { &[(UPDATE, Clause::Using), (SELECT, Clause::Using)] } else { &[(SELECT, Clause::Using)] };
-        self.conditions(table, &readers, required)
+        let required: &[_] = if locked {
+            &[(UPDATE, PolicyClause::Using), (SELECT, PolicyClause::Using)]
+        } else {
+            &[(SELECT, PolicyClause::Using)]
+        };
+        self.policy_conditions(table, &readers, required)
     }
 
     /// Returns the roles whose policies apply to the target table of `write`, and whether the statement also reads that
     /// table. A role is `Some(view oid)` for the owner of a view, or `None` for the current user.
-    fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
+    fn writer_roles(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
             WriteKind::Update => UPDATE.1,
@@ -214,29 +228,33 @@ impl PolicyRewriter<'_> {
             WriteKind::Merge => u32::MAX,
         };
         let perms = || self.perms.iter().filter(|perm| perm.relid == write.table && perm.required & bits != 0);
-        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::checked_as).collect();
+        let mut writers: Vec<_> = perms().filter(|_| write.views > 0).map(privileges::check_as_role).collect();
         if writers.is_empty() {
             writers.push(through);
         }
         (writers, perms().any(|perm| perm.required & SELECT.1 != 0))
     }
 
-    fn of_target(&mut self, write: &Write, through: Option<u32>) -> Result<Conditions> {
-        let (writers, reads) = self.writers(write, through);
+    fn target_conditions(&mut self, write: &Write, through: Option<u32>) -> Result<Conditions> {
+        let (writers, reads) = self.writer_roles(write, through);
         let command = match write.kind {
             WriteKind::Update => Some(UPDATE),
             WriteKind::Delete => Some(DELETE),
             WriteKind::Insert | WriteKind::Merge => None,
         };
         let commands = command.into_iter().chain((reads || command.is_none()).then_some(SELECT));
-        self.conditions(write.table, &writers, &commands.map(|command| (command, Clause::Using)).collect::<Vec<_>>())
+        self.policy_conditions(
+            write.table,
+            &writers,
+            &commands.map(|command| (command, PolicyClause::Using)).collect::<Vec<_>>(),
+        )
     }
 
     /// Builds the policy checks for the rows that a write affects (manual, CREATE POLICY, "Policies Applied by Command
     /// Type").
-    fn checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
+    fn write_checks(&mut self, write: &Write, through: Option<u32>) -> Result<Vec<Cte>> {
         use crate::query::statement::RowCheck::{BeforeDelete, BeforeUpdate, Inserted, Updated};
-        let (writers, reads) = self.writers(write, through);
+        let (writers, reads) = self.writer_roles(write, through);
         let merges = write.kind == WriteKind::Merge;
         let checks: &[RowCheck] = match write.kind {
             WriteKind::Insert if write.on_conflict.iter().any(|clause| clause.update.is_some()) => {
@@ -250,16 +268,16 @@ impl PolicyRewriter<'_> {
         let mut ctes = Vec::new();
         for check in checks {
             let own_clause = match check {
-                Inserted => (INSERT, Clause::Check),
-                Updated => (UPDATE, Clause::Check),
-                BeforeUpdate => (UPDATE, Clause::Using),
-                BeforeDelete => (DELETE, Clause::Using),
+                Inserted => (INSERT, PolicyClause::Check),
+                Updated => (UPDATE, PolicyClause::Check),
+                BeforeUpdate => (UPDATE, PolicyClause::Using),
+                BeforeDelete => (DELETE, PolicyClause::Using),
             };
-            let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, Clause::Using));
+            let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, PolicyClause::Using));
             let required: Vec<_> = [own_clause].into_iter().chain(visible).collect();
             let (row, clause) = match own_clause.1 {
-                Clause::Check => ("new", ""),
-                Clause::Using => (if merges { "target" } else { "new" }, " (USING expression)"),
+                PolicyClause::Check => ("new", ""),
+                PolicyClause::Using => (if merges { "target" } else { "new" }, " (USING expression)"),
             };
             let table = self.table_name(write.table);
             let target = |(policy, expr): (Option<String>, Expr)| {
@@ -269,9 +287,9 @@ impl PolicyRewriter<'_> {
                 Target { name, expr, origin: None, junk: false }
             };
             let targets: Vec<Target> =
-                self.conditions(write.table, &writers, &required)?.into_iter().map(target).collect();
+                self.policy_conditions(write.table, &writers, &required)?.into_iter().map(target).collect();
             if !targets.is_empty() {
-                ctes.push(self.check(*check, write.table, targets));
+                ctes.push(self.check_cte(*check, write.table, targets));
             }
         }
         Ok(ctes)
@@ -279,7 +297,7 @@ impl PolicyRewriter<'_> {
 
     /// Builds the WITH query that checks the rows written to `table` against its policies. `targets` holds one output
     /// column per condition. Each column's name is the error message to raise if the condition fails.
-    fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
+    fn check_cte(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         let columns = columns.map(|column| Column {
             name: column.name.clone(),
@@ -289,7 +307,7 @@ impl PolicyRewriter<'_> {
         });
         let relations = vec![Relation { oid: table, ..tree::given(columns.collect()) }];
         let query = Query { relations, from: vec![FromItem::Relation(0)], targets, ..Query::default() };
-        tree::with_query(check.name(), tree::over_given(query, table), None)
+        tree::materialized_cte(check.name(), tree::read_supplied_rows(query, table), None)
     }
 
     fn table_name(&self, table: u32) -> String {
@@ -301,11 +319,11 @@ impl PolicyRewriter<'_> {
     ///
     /// Permissive policies are joined by OR, and each restrictive policy is a separate condition. Column references in
     /// the conditions use range table index 0 for `table`.
-    fn conditions(
+    fn policy_conditions(
         &mut self,
         table: u32,
         readers: &[Option<u32>],
-        required: &[(Command, Clause)],
+        required: &[(PolicyCommand, PolicyClause)],
     ) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
@@ -314,14 +332,14 @@ impl PolicyRewriter<'_> {
                 let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
                 for policy in policies.iter().filter(|policy| [b'*', command.0].contains(&policy.command)) {
                     let Policy { using, check, .. } = *policy;
-                    let Some(id) = check.filter(|_| *clause == Clause::Check).or(using) else { continue };
-                    let condition = self.condition(id, table, *through)?;
+                    let Some(id) = check.filter(|_| *clause == PolicyClause::Check).or(using) else { continue };
+                    let condition = self.analyse_condition(id, table, *through)?;
                     match policy.permissive {
                         true => permissive.push(condition),
                         false => restrictive.push((Some(policy.name.clone()), condition)),
                     }
                 }
-                for condition in [(None, combined(BoolOp::Or, permissive))].into_iter().chain(restrictive) {
+                for condition in [(None, make_and_or(BoolOp::Or, permissive))].into_iter().chain(restrictive) {
                     if !all.contains(&condition) {
                         all.push(condition);
                     }
@@ -333,10 +351,10 @@ impl PolicyRewriter<'_> {
 
     /// Analyses a policy's USING or WITH CHECK condition, which is stored as the internal view with the object id `id`.
     /// Tables in the condition's subqueries get their own policies applied.
-    fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
+    fn analyse_condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
         let missing_error = || Error::internal(format!("the condition {id} of a policy is missing"));
         let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(missing_error)?;
-        let parsed = parse(&format!("TABLE {}", qualified(INFORMATION_SCHEMA_NAME, &view.name)))?
+        let parsed = parse(&format!("TABLE {}", qualified_name(INFORMATION_SCHEMA_NAME, &view.name)))?
             .pop()
             .ok_or_else(missing_error)?;
         let query = rupg_analyze::analyze(&parsed.node, self.runtime, &Params::default())?;
@@ -352,19 +370,19 @@ impl PolicyRewriter<'_> {
             self.perms.push(perm);
         }
         self.funcs.extend(query.funcs);
-        if self.expanding.contains(&table) && tree::has_subquery(&condition) {
+        if self.expansion_stack.contains(&table) && tree::has_subquery(&condition) {
             let message = format!("infinite recursion detected in policy for relation \"{}\"", self.table_name(table));
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        self.expanding.push(table);
-        self.subqueries(&mut condition, through)?;
-        self.expanding.pop();
+        self.expansion_stack.push(table);
+        self.rewrite_subqueries(&mut condition, through)?;
+        self.expansion_stack.pop();
         Ok(condition)
     }
 }
 
 /// Joins any number of conditions with AND or OR.
-fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
+fn make_and_or(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
     match parts.len() {
         0 => Expr::new(ExprKind::Const(Value::Bool(op == BoolOp::And)), BOOL),
         1 => parts.remove(0),
@@ -374,14 +392,14 @@ fn combined(op: BoolOp, mut parts: Vec<Expr>) -> Expr {
 
 /// Applies the row security `conditions` to relation `at`, by rewriting `FROM t` to `FROM t JOIN gate ON conditions`.
 /// The `gate` is a dummy relation (`SecurityGate`) by which the planner recognises policy conditions.
-fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
+fn add_security_join(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> {
     fn find(item: &mut FromItem, at: usize) -> Option<&mut FromItem> {
         match item {
             FromItem::Relation(relation) => (*relation == at).then_some(item),
             FromItem::Join(join) => find(&mut join.left, at).or_else(|| find(&mut join.right, at)),
         }
     }
-    let mut on = combined(BoolOp::And, conditions.into_iter().map(|(_, condition)| condition).collect());
+    let mut on = make_and_or(BoolOp::And, conditions.into_iter().map(|(_, condition)| condition).collect());
     on.each_mut(0, &mut |expr, depth| {
         if let ExprKind::Var(var) = &mut expr.kind
             && var.levels_up == depth

@@ -20,7 +20,7 @@ fn is_row_or_type_name(type_oid: u32) -> bool {
 }
 
 /// Returns whether evaluating or showing `expr` may need the row type of a table.
-pub(crate) fn is_needed_by(expr: &Expr) -> bool {
+pub(crate) fn needs_row_type(expr: &Expr) -> bool {
     expr.find(0, &mut |part, _| is_row_or_type_name(part.ty).then_some(())).is_some()
 }
 
@@ -43,11 +43,11 @@ impl Statement {
 
     fn needs_row_types(&self) -> bool {
         let mut is_needed = self.parameters().iter().any(|parameter| is_row_or_type_name(*parameter))
-            || self.arbiter_condition.as_deref().is_some_and(is_needed_by);
+            || self.arbiter_condition.as_deref().is_some_and(needs_row_type);
         visit(&self.query, &mut |query| {
             let mut columns = query.relations.iter().flat_map(|relation| &relation.columns);
             is_needed |=
-                columns.any(|column| is_row_or_type_name(column.ty)) || query.exprs().into_iter().any(is_needed_by);
+                columns.any(|column| is_row_or_type_name(column.ty)) || query.exprs().into_iter().any(needs_row_type);
         });
         is_needed
     }

@@ -12,10 +12,10 @@ use crate::{
     Statement,
     analyze::{
         binding::source::parse_tree,
-        casts::probe::Subject,
+        casts::probe::TypeProber,
         compat::{column_privileges, utility_parameters},
-        objects::is_sorted_cast,
-        privileges::Authorship,
+        objects::is_sort_column_cast_error,
+        privileges::StatementOrigin,
     },
     catalog::thread_types,
     compat::{source, wait_policy},
@@ -36,16 +36,16 @@ pub(crate) struct SqlBody {
 
 impl SqlBody {
     pub(crate) fn new(function: u32, runtime: &Runtime<'_>) -> Result<Self> {
-        let script = script(runtime, function)?;
+        let script = body_statements(runtime, function)?;
         Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
     }
 
     /// Returns the body with the user-defined casts written into its statement number `at`; `None` if that needs none.
     fn with_casts(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Option<Script>> {
-        if self.script.src().is_empty() || !runtime.shared_names()?.applies_casts(runtime) {
+        if self.script.src().is_empty() || !runtime.shared_catalog()?.applies_casts(runtime) {
             return Ok(None);
         }
-        let copy = RefCell::new(script(runtime, self.function)?);
+        let copy = RefCell::new(body_statements(runtime, self.function)?);
         let Some(text) = statement_with_casts(&copy, self.function, at, types, runtime)? else { return Ok(None) };
         let mut copy = copy.into_inner();
         copy.statements[at].0 = parse_tree(&text)?;
@@ -54,22 +54,23 @@ impl SqlBody {
 
     /// Analyses the body's statement number `at` for these argument types. Fails with 42501 if a privilege is missing.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
-        let (types, collation) = declared_types(self.function, types, runtime)?;
+        let (types, collation) = split_collation_type(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
         let written = self.with_casts(at, types, runtime)?;
         let script = written.as_ref().unwrap_or(&self.script);
-        let query = script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
+        let query = script.analyze(runtime, types, at).or_else(|error| match is_sort_column_cast_error(&error) {
             true => with_outer_query(runtime, self.function)?.analyze(runtime, types, at),
             false => Err(error),
         });
         self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
         let query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
-        let mut query = wait_policy::restore(query, &script.statements[at].0, runtime.shared_names()?.catalog())?;
+        let mut query = wait_policy::restore(query, &script.statements[at].0, runtime.shared_catalog()?.catalog())?;
         if let Some(collation) = collation {
             collations::mark_parameters(&mut query, collation);
         }
-        let authorship = if self.script.src().is_empty() { Authorship::StandardBody } else { Authorship::User };
-        Statement::of_function(query, &authorship, runtime)
+        let authorship =
+            if self.script.src().is_empty() { StatementOrigin::StandardBody } else { StatementOrigin::User };
+        Statement::from_function_query(query, &authorship, runtime)
     }
 }
 
@@ -91,14 +92,14 @@ fn statement_with_casts(
         script.statements[at].0 = tree;
         script.analyze(env, types, at).map(drop)
     };
-    let subject = Subject { declared: None, results: &results, analyse: &analyse };
+    let subject = TypeProber { declared: None, results: &results, analyse: &analyse };
     Ok(names.text_with_casts(&text, &parse_tree, &subject, runtime)?.map(|(text, _)| text))
 }
 
 /// Returns the body of a new function as it is validated: with the workarounds for the rupg library applied, and the
 /// user-defined casts written out. Returns `None` if that is the body as given.
 pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Result<Option<String>> {
-    let corrected = source::sql_body(function, runtime);
+    let corrected = source::rewritten_sql_body(function, runtime);
     let applies_casts = !function.src.is_empty() && runtime.names().is_some_and(|names| names.applies_casts(runtime));
     let script = applies_casts.then(|| rupg_analyze::function_script(runtime, function.oid).ok()).flatten().flatten();
     let (Some(mut script), Ok(parsed)) = (script, parse(corrected.as_ref().unwrap_or(&function.src))) else {
@@ -116,31 +117,40 @@ pub(crate) fn validated_source(function: &Function, runtime: &Runtime<'_>) -> Re
     Ok(Some(Vec::from_iter(texts).join("\n;")))
 }
 
-/// Splits a call's argument types into the declared ones and the oid of its collation; see [`collations::of_routine`].
-fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], Option<u32>)> {
-    let known_function = runtime.shared_names()?.catalog().function(function);
-    Ok(known_function.map_or((types, None), |function| collations::of_routine(function.argtypes.len(), types)))
+/// Splits a call's argument types into the declared ones and the oid of its collation; see [`collations::split_routine_collation`].
+fn split_collation_type<'a>(
+    function: u32,
+    types: &'a [u32],
+    runtime: &Runtime<'_>,
+) -> Result<(&'a [u32], Option<u32>)> {
+    let known_function = runtime.shared_catalog()?.catalog().function(function);
+    Ok(known_function
+        .map_or((types, None), |function| collations::split_routine_collation(function.argtypes.len(), types)))
 }
 
 impl Statement {
     /// Builds a `Statement` from a query that the rupg library analysed for a function, applying the current user's
     /// policies. Fails with 42501 if a privilege is missing.
-    pub(crate) fn of_function(mut query: Query, authorship: &Authorship, runtime: &Runtime<'_>) -> Result<Self> {
-        let names = runtime.shared_names()?;
-        column_privileges::omit_defaults(&mut query, None, names, runtime);
-        let statement = Statement::settled_on(query, names, runtime, None, authorship)?;
+    pub(crate) fn from_function_query(
+        mut query: Query,
+        authorship: &StatementOrigin,
+        runtime: &Runtime<'_>,
+    ) -> Result<Self> {
+        let names = runtime.shared_catalog()?;
+        column_privileges::exempt_defaulted_columns(&mut query, None, names, runtime);
+        let statement = Statement::from_analysed_query(query, names, runtime, None, authorship)?;
         statement.check_privileges().map(|()| statement)
     }
 }
 
 /// Returns the statements in the body of an SQL function. A body `RETURN x` is turned into `SELECT x`, because the rupg
 /// library reports the required privileges for statements but not for bare expressions.
-pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
+pub(super) fn body_statements(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known_function =
-        runtime.shared_names()?.catalog().function(function).filter(|candidate| !candidate.src.is_empty());
+        runtime.shared_catalog()?.catalog().function(function).filter(|candidate| !candidate.src.is_empty());
     let numbers = known_function.map_or(Ok(()), |function| crate::parse::number_syntax::check_constants(&function.src));
     numbers.map_err(|error| error.with_position(None))?;
-    let source = known_function.and_then(|function| source::sql_body(function, runtime));
+    let source = known_function.and_then(|function| source::rewritten_sql_body(function, runtime));
     // A function body given as a string must resolve its names with the caller's search path. The rupg library would
     // use the search path from when the function was created.
     let mut path = Vec::from_iter(
@@ -159,7 +169,7 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     {
         return Ok(script);
     }
-    let mut names = crate::AnalyzerCatalog::clone(runtime.shared_names()?);
+    let mut names = crate::AnalyzerCatalog::clone(runtime.shared_catalog()?);
     names.catalog_mut().alter_function(function, |function| {
         let Some(body) = &mut function.body else { return };
         if let Some(text) = with_atomic_body(&body.text) {
@@ -172,8 +182,8 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
             function.src = source;
         }
     })?;
-    let script = thread_types::restoring(|| {
-        rupg_analyze::function_script(&Runtime::naming(runtime.session_snapshot, &names), function)
+    let script = thread_types::with_types_restored(|| {
+        rupg_analyze::function_script(&Runtime::for_analysis(runtime.session_snapshot, &names), function)
     })?;
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
@@ -181,7 +191,7 @@ pub(super) fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
 /// Returns the statements of a function, with the last one wrapped in `SELECT * FROM (…)`. The analyser cannot cast a
 /// result column that ORDER BY or GROUP BY uses, but it can cast the columns of this wrapper.
 fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
-    let mut script = script(runtime, function)?;
+    let mut script = body_statements(runtime, function)?;
     if let Some((last, _)) = script.statements.last_mut()
         && let Some(mut outer) = parse("SELECT * FROM (SELECT) AS result")?.pop()
         && let Node::SelectStmt(select) = &mut outer.node
@@ -205,7 +215,7 @@ fn with_atomic_body(text: &str) -> Option<String> {
 }
 
 /// Prepares a utility statement of an SQL function: inlines the function's arguments into CREATE TABLE AS.
-pub(crate) fn with_arguments(
+pub(crate) fn inline_arguments(
     runtime: &Runtime<'_>,
     function: u32,
     text: &str,
@@ -215,9 +225,9 @@ pub(crate) fn with_arguments(
     let Some(source) = utility_parameters::query_of(text).filter(|_| !values.is_empty()) else {
         return Ok(text.to_owned());
     };
-    let mut script = script(runtime, function)?;
+    let mut script = body_statements(runtime, function)?;
     script.statements.insert(0, (source.clone(), text.to_owned()));
-    let query = script.analyze(runtime, declared_types(function, types, runtime)?.0, 0)?.unwrap_or_default();
+    let query = script.analyze(runtime, split_collation_type(function, types, runtime)?.0, 0)?.unwrap_or_default();
     let arguments = utility_parameters::resolve(source.clone(), &query, values);
     utility_parameters::substitute(text, source, &arguments, runtime)
 }

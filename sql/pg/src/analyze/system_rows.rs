@@ -50,7 +50,7 @@ impl AnalyzerCatalog {
 
 /// Changes a value of a system table's column to that of PostgreSQL 15. `oid` is that of its row. Returns false if
 /// PostgreSQL 15 has no such row.
-fn correct(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -> bool {
+fn adapt_value_to_pg15(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -> bool {
     let is_later = value.as_oid().is_some_and(later_function);
     match (column, &mut *value) {
         ("proleakproof", _) if oid == RANDOM_UUID => *value = Value::Bool(true),
@@ -99,23 +99,23 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let (session_snapshot, mut names) = (SessionSnapshot::default(), Arc::clone(names));
     // The rupg library prints the default of each domain, even if the column is not read.
     if table == "pg_type" && names.catalog().operators().next().is_some() {
-        let mut printable = |stored: &str, _| Ok(crate::compat::operator_lists::printable(stored).ok());
+        let mut printable = |stored: &str, _| Ok(crate::compat::operator_lists::to_printable(stored).ok());
         Arc::make_mut(&mut names).catalog_mut().change_stored_exprs(&mut printable)?;
     }
     let names = &names;
-    let runtime = Runtime::naming(&session_snapshot, names);
+    let runtime = Runtime::for_analysis(&session_snapshot, names);
     let query = rupg_analyze::analyze(&parsed.node, &runtime, &rupg_analyze::Params::default())?;
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;
     rows.retain_mut(|row| {
         let oid = row.pop().and_then(|oid| oid.as_oid()).unwrap_or(0);
-        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| correct(names, name, oid, value)) {
+        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| adapt_value_to_pg15(names, name, oid, value)) {
             return false;
         }
         match table {
             "pg_proc" => is_listed_function(oid),
             "pg_type" => {
                 for ((name, _), value) in columns.iter().zip(row) {
-                    if let Some(shown_value) = base_type::catalog::shown(oid, name, names.catalog()) {
+                    if let Some(shown_value) = base_type::catalog::pg_type_override(oid, name, names.catalog()) {
                         *value = shown_value;
                     }
                     if *name == "typcollation" && crate::oids::object_of(oid).is_some() && value.as_oid() != Some(0) {

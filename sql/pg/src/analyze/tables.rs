@@ -14,7 +14,7 @@ use crate::{
     oids::{OWNER, oid_of, row_type, row_type_array},
     parse::{
         collate,
-        parsed::{parse, qualified, quoted},
+        parsed::{parse, qualified_name, quoted},
     },
     runtime::Runtime,
 };
@@ -22,7 +22,7 @@ use crate::{
 impl AnalyzerCatalog {
     /// Adds the sequence with this catalog id, so that statements can refer to it.
     pub fn add_sequence(&mut self, id: u32, schema: &str, name: &str) -> Result<()> {
-        let namespace = self.namespace(schema)?;
+        let namespace = self.ensure_schema(schema)?;
         let columns = [("last_value", oid::INT8), ("log_cnt", oid::INT8), ("is_called", oid::BOOL)];
         self.create_sequence(
             oid_of(id),
@@ -42,7 +42,7 @@ impl AnalyzerCatalog {
         columns: &[NewColumn],
         uniques: &[UniqueKey],
     ) -> Result<()> {
-        self.add(id, name, columns, uniques, None)
+        self.register_table(id, name, columns, uniques, None)
     }
 
     /// Removes the table with this id, so that it can be added in its present form. A catalog from
@@ -55,7 +55,7 @@ impl AnalyzerCatalog {
         let parts = [(PG_TYPE, row_type_array(table)), (PG_TYPE, row_type(table)), (PG_CLASS, table)];
         let targets = parts.map(|(class, oid)| Target { object: ObjRef::new(class, oid), flags: 0, dependee: None });
         self.catalog_mut().remove(&targets)?;
-        self.forget_types();
+        self.invalidate_type_list();
         Ok(())
     }
 
@@ -68,10 +68,10 @@ impl AnalyzerCatalog {
         uniques: &[UniqueKey],
         by: &str,
     ) -> Result<()> {
-        self.add(id, name, columns, uniques, Some(by))
+        self.register_table(id, name, columns, uniques, Some(by))
     }
 
-    fn add(
+    fn register_table(
         &mut self,
         id: u32,
         (schema, name): (&str, &str),
@@ -79,9 +79,9 @@ impl AnalyzerCatalog {
         uniques: &[UniqueKey],
         by: Option<&str>,
     ) -> Result<()> {
-        let namespace = self.namespace(schema)?;
+        let namespace = self.ensure_schema(schema)?;
         self.remove_table(id)?;
-        self.before_tables();
+        self.base_snapshot();
         let column = |column: &NewColumn| {
             let collation = types::row(column.oid).map_or(0, |row| row.collation);
             Column::new(column.name.as_str(), column.oid, column.type_mod, collation)
@@ -98,7 +98,7 @@ impl AnalyzerCatalog {
         if by.is_some() || columns.iter().any(|column| column.generated.is_some()) {
             self.add_aliases(by.unwrap_or_default())?;
             let key = by.map(|by| self.with_schemas_of_classes(by));
-            let definition = self.definition(schema, name, columns, key.as_deref());
+            let definition = self.create_table_sql(schema, name, columns, key.as_deref());
             // The rupg library can keep a collation of the partition key only if no order but that of bytes is in play.
             let is_collated = self.collations.default.collator.is_some()
                 || self
@@ -108,23 +108,23 @@ impl AnalyzerCatalog {
                     .any(|((table, _), collation)| *table == oid_of(id) && collation.collator.is_some())
                 || by.is_some_and(collate::names_locale);
             let marked = is_collated.then(|| collate::with_marked_partition_key(&definition)).flatten();
-            self.make(&crate::compat::rows::stored_in_lists::spell_out(&marked.unwrap_or(definition)))?;
+            self.run_ddl_text(&crate::compat::rows::stored_in_lists::expand_in_lists(&marked.unwrap_or(definition)))?;
         } else {
             catalog.create_table(new)?;
         }
         let catalog = self.catalog_mut();
         catalog.set_next_oid(others);
-        self.forget_types();
+        self.invalidate_type_list();
         self.record_relation_name(namespace, schema, name)?;
-        let table = qualified(schema, name);
+        let table = qualified_name(schema, name);
         let own_key = self.use_builtin_classes(oid_of(id))?;
-        self.add_uniques(&table, columns, uniques)?;
+        self.add_unique_indexes(&table, columns, uniques)?;
         own_key.map_or(Ok(()), |key| self.catalog_mut().set_partition_key(oid_of(id), key))?;
         self.catalog_mut().set_next_oid(others);
         for column in columns {
             if let Some(default) = &column.default {
                 let column = quoted(&column.name);
-                self.extend(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
+                self.apply_table_ddl(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
             }
         }
         for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
@@ -134,11 +134,11 @@ impl AnalyzerCatalog {
     }
 
     /// Adds the unique indexes of a new table. `table` is its qualified name as SQL.
-    fn add_uniques(&mut self, table: &str, columns: &[NewColumn], uniques: &[UniqueKey]) -> Result<()> {
+    fn add_unique_indexes(&mut self, table: &str, columns: &[NewColumn], uniques: &[UniqueKey]) -> Result<()> {
         for (unique, definition) in uniques.iter().filter_map(|unique| Some((unique, unique.definition.as_deref()?))) {
             self.catalog_mut().set_next_oid(unique.oid);
             let (bare, clauses) = collate::without_key_collations(definition).unzip();
-            self.make(bare.as_deref().unwrap_or(definition))?;
+            self.run_ddl_text(bare.as_deref().unwrap_or(definition))?;
             self.set_index_collations(unique.oid, &clauses.unwrap_or_default())?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
@@ -150,7 +150,7 @@ impl AnalyzerCatalog {
             let (name, key_columns) = (quoted(&unique.name), key_columns.join(", "));
             let kind = if unique.primary { "PRIMARY KEY" } else { "UNIQUE" };
             let deferral = if unique.deferrable { " DEFERRABLE" } else { "" };
-            self.extend(&match unique.constraint {
+            self.apply_table_ddl(&match unique.constraint {
                 true => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {kind} ({key_columns}){deferral}"),
                 false => format!("CREATE UNIQUE INDEX {name} ON {table} ({key_columns})"),
             })?;
@@ -161,19 +161,19 @@ impl AnalyzerCatalog {
 
     /// Applies the DDL `text`, which adds a key or a default to a table. Where possible it changes the catalog in
     /// place: the general method `make` copies the catalog, so loading n tables would take O(n²) time.
-    fn extend(&mut self, text: &str) -> Result<()> {
+    fn apply_table_ddl(&mut self, text: &str) -> Result<()> {
         // Skip the fast path if the text refers to objects by id (`pg_object_<id>`). The fast path resolves names in
-        // `before_tables`, which may lack a table that the text refers to.
+        // `base_snapshot`, which may lack a table that the text refers to.
         if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty())
             && !parsed.has_collate
         {
-            let (before, session_snapshot) = (self.before_tables(), SessionSnapshot::without_path());
-            let runtime = Runtime::naming(&session_snapshot, &before);
+            let (before, session_snapshot) = (self.base_snapshot(), SessionSnapshot::without_path());
+            let runtime = Runtime::for_analysis(&session_snapshot, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
                 return Ok(());
             }
         }
-        self.make(text)
+        self.run_ddl_text(text)
     }
 
     /// Adds a CHECK constraint with this name, condition and oid to a table.
@@ -181,8 +181,8 @@ impl AnalyzerCatalog {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
         let statement =
-            format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified(schema, table), quoted(name));
-        self.make(&statement)?;
+            format!("ALTER TABLE {} ADD CONSTRAINT {} CHECK ({expr})", qualified_name(schema, table), quoted(name));
+        self.run_ddl_text(&statement)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }
@@ -218,17 +218,17 @@ impl AnalyzerCatalog {
     pub fn add_index(&mut self, oid: u32, statement: &str) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
-        self.make(statement)?;
+        self.run_ddl_text(statement)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }
 
     /// Runs the DDL statements in `text` against this catalog. The search path is empty, so names must be
     /// schema-qualified.
-    pub(crate) fn make(&mut self, text: &str) -> Result<()> {
+    pub(crate) fn run_ddl_text(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
         let session_snapshot = SessionSnapshot::without_path().with_markers(text);
-        parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &session_snapshot).map(drop))
+        parse(text)?.iter().try_for_each(|parsed| self.run_ddl(parsed, &session_snapshot).map(drop))
     }
 
     /// Finishes building the catalog. Strips source locations from stored expressions, so that only nodes from the
@@ -240,21 +240,25 @@ impl AnalyzerCatalog {
 
     /// Drops the schema `public`.
     pub fn drop_public(&mut self) -> Result<()> {
-        self.make("DROP SCHEMA public")
+        self.run_ddl_text("DROP SCHEMA public")
     }
 
     /// Builds a CREATE TABLE statement with these columns, including their GENERATED expressions. `by` is the text
     /// after PARTITION BY, if the table is partitioned.
-    fn definition(&self, schema: &str, name: &str, columns: &[NewColumn], by: Option<&str>) -> String {
+    fn create_table_sql(&self, schema: &str, name: &str, columns: &[NewColumn], by: Option<&str>) -> String {
         let session_snapshot = SessionSnapshot::without_path();
-        let runtime = Runtime::naming(&session_snapshot, self);
+        let runtime = Runtime::for_analysis(&session_snapshot, self);
         let column = |column: &NewColumn| {
             let generated = column.generated.as_ref();
             let generated = generated.map_or_else(String::new, |expr| format!(" GENERATED ALWAYS AS ({expr}) STORED"));
-            format!("{} {}{generated}", quoted(&column.name), types::shown_with(column.oid, column.type_mod, &runtime))
+            format!(
+                "{} {}{generated}",
+                quoted(&column.name),
+                types::format_with_typmod(column.oid, column.type_mod, &runtime)
+            )
         };
         let columns: Vec<String> = columns.iter().map(column).collect();
         let by = by.map_or_else(String::new, |by| format!(" PARTITION BY {by}"));
-        format!("CREATE TABLE {} ({}){by}", qualified(schema, name), columns.join(", "))
+        format!("CREATE TABLE {} ({}){by}", qualified_name(schema, name), columns.join(", "))
     }
 }

@@ -37,10 +37,11 @@ impl Statement {
         }
         runtime.activate();
         let (calls, scope) = Default::default();
-        let mut flow = TaintAnalysis { runtime, follows_all_calls, calls, depth: 0, scope, misuse: None };
-        flow.statement(&self.query, Vec::new());
+        let mut flow =
+            TaintAnalysis { runtime, follows_all_calls, call_results: calls, depth: 0, scope, unsupported_use: None };
+        flow.visit_statement(&self.query, Vec::new());
         let hint = "xmin identifies a row version. Compare it only with an earlier value of xmin.";
-        flow.misuse.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
+        flow.unsupported_use.map_or(Ok(()), |feature| Err(not_yet(&feature).with_hint(hint)))
     }
 }
 
@@ -74,19 +75,19 @@ struct TaintAnalysis<'a> {
     /// Whether a function may return a tainted value even if it gets none.
     follows_all_calls: bool,
     /// The results of the functions visited so far, by oid and arguments.
-    calls: BTreeMap<(u32, Taints), Taints>,
+    call_results: BTreeMap<(u32, Taints), Taints>,
     depth: usize,
     scope: TaintScope,
     /// The name of the unsupported feature, once one is found.
-    misuse: Option<String>,
+    unsupported_use: Option<String>,
 }
 
-fn is_set(taints: &[bool], at: usize) -> bool {
+fn is_tainted_at(taints: &[bool], at: usize) -> bool {
     taints.get(at) == Some(&true)
 }
 
 fn union(one: &[bool], other: &[bool]) -> Taints {
-    (0..one.len().max(other.len())).map(|at| is_set(one, at) || is_set(other, at)).collect()
+    (0..one.len().max(other.len())).map(|at| is_tainted_at(one, at) || is_tainted_at(other, at)).collect()
 }
 
 fn function_name(function: u32) -> &'static str {
@@ -105,29 +106,29 @@ fn orders_operands(expr: &Expr) -> bool {
 }
 
 impl TaintAnalysis<'_> {
-    fn refuse_order(&mut self, is_tainted: bool) {
+    fn reject_tainted_order(&mut self, is_tainted: bool) {
         if is_tainted {
-            self.misuse.get_or_insert_with(|| "the order of xmin".to_owned());
+            self.unsupported_use.get_or_insert_with(|| "the order of xmin".to_owned());
         }
     }
 
-    fn statement(&mut self, query: &Query, parameters: Taints) -> Taints {
+    fn visit_statement(&mut self, query: &Query, parameters: Taints) -> Taints {
         let outer = std::mem::replace(&mut self.scope, TaintScope { parameters, ..TaintScope::default() });
-        let result = self.query(query);
+        let result = self.visit_query(query);
         let mut functions = query.funcs.iter().filter_map(|oid| tree::function(*oid));
         if std::mem::replace(&mut self.scope, outer).has_tainted_value
             && let Some(function) = functions.find(|function| TRANSACTION_FUNCTIONS.contains(&function.body))
         {
-            self.misuse = Some(format!("xmin of a table together with {}()", function.name));
+            self.unsupported_use = Some(format!("xmin of a table together with {}()", function.name));
         }
         result
     }
 
     /// Visits a query, and returns its result columns. For a write, those are the columns of RETURNING.
-    fn query(&mut self, query: &Query) -> Taints {
+    fn visit_query(&mut self, query: &Query) -> Taints {
         self.scope.levels.push(Vec::new());
         for (number, cte) in query.ctes.iter().filter_map(|cte| Some((cte.write?, cte))) {
-            let rows = self.query(&cte.query);
+            let rows = self.visit_query(&cte.query);
             self.scope.returned_rows.insert(number, rows);
         }
         self.add_relations(query);
@@ -136,13 +137,13 @@ impl TaintAnalysis<'_> {
             if rows.oid == 0 && rows.name == write.name);
         let mut taints = Vec::new();
         if !is_wrapper {
-            taints.extend(query.exprs().into_iter().map(|expr| self.expr(expr)));
+            taints.extend(query.exprs().into_iter().map(|expr| self.visit_expr(expr)));
         }
         let mut keys = query.sort.iter().chain(query.windows.iter().flat_map(|window| &window.order));
-        self.refuse_order(keys.any(|key| is_set(&taints, key.target)));
+        self.reject_tainted_order(keys.any(|key| is_tainted_at(&taints, key.target)));
         self.scope.levels.pop();
         // RETURNING is the first clause.
-        let parts = Vec::from_iter(clauses(query).map(|clause| self.query(clause)));
+        let parts = Vec::from_iter(clauses(query).map(|clause| self.visit_query(clause)));
         let own_taints =
             || query.targets.iter().zip(taints).filter(|(target, _)| !target.junk).map(|(_, taint)| taint).collect();
         parts.into_iter().next().unwrap_or_else(own_taints)
@@ -153,29 +154,29 @@ impl TaintAnalysis<'_> {
         loop {
             let mut merged = Vec::new();
             for relation in &query.relations {
-                let columns = self.relation(relation);
+                let columns = self.relation_taints(relation);
                 let is_table = relation.subquery.is_none() && relation.oid != 0 && !oids::is_system(relation.oid);
                 merged = union(&merged, &columns);
-                self.level().push((columns, is_table));
+                self.current_level().push((columns, is_table));
             }
             let Some(op) = &query.set_op else { return };
             // A recursive query is visited again until the taint reaches no further column.
             let work_taints = op.work.map(|work| self.scope.work_tables.entry(work).or_default());
             match work_taints.filter(|work_taints| union(work_taints, &merged) != **work_taints) {
                 Some(work_taints) => *work_taints = union(work_taints, &merged),
-                None => return self.level().iter_mut().for_each(|(columns, _)| columns.clone_from(&merged)),
+                None => return self.current_level().iter_mut().for_each(|(columns, _)| columns.clone_from(&merged)),
             }
-            self.level().clear();
+            self.current_level().clear();
         }
     }
 
-    fn level(&mut self) -> &mut Vec<(Taints, bool)> {
+    fn current_level(&mut self) -> &mut Vec<(Taints, bool)> {
         self.scope.levels.last_mut().expect("a query is being visited")
     }
 
-    fn relation(&mut self, relation: &Relation) -> Taints {
+    fn relation_taints(&mut self, relation: &Relation) -> Taints {
         if let Some(subquery) = &relation.subquery {
-            return self.query(subquery);
+            return self.visit_query(subquery);
         }
         if let Some(cte) = &relation.cte {
             let returned = cte.write.and_then(|number| self.scope.returned_rows.get(&number));
@@ -183,10 +184,10 @@ impl TaintAnalysis<'_> {
         }
         let mut columns = Vec::new();
         for row in relation.values.iter().flatten() {
-            columns = union(&columns, &Vec::from_iter(row.iter().map(|value| self.expr(value))));
+            columns = union(&columns, &Vec::from_iter(row.iter().map(|value| self.visit_expr(value))));
         }
         for (call, width) in relation.function.iter().flat_map(|function| &function.calls) {
-            let fields = self.fields(call);
+            let fields = self.field_taints(call);
             let whole = std::iter::repeat_n(fields.contains(&true), *width);
             columns.extend(if fields.len() == *width { fields } else { whole.collect() });
         }
@@ -194,88 +195,91 @@ impl TaintAnalysis<'_> {
     }
 
     /// Visits an expression, and returns whether its value is tainted.
-    fn expr(&mut self, expr: &Expr) -> bool {
-        let is_tainted = self.fields(expr).contains(&true) && expr.ty != oid::BOOL;
+    fn visit_expr(&mut self, expr: &Expr) -> bool {
+        let is_tainted = self.field_taints(expr).contains(&true) && expr.ty != oid::BOOL;
         self.scope.has_tainted_value |= is_tainted;
         is_tainted
     }
 
     /// Visits an expression. Returns one taint for each field of a row whose fields are known, or else a single one.
-    fn fields(&mut self, expr: &Expr) -> Taints {
+    fn field_taints(&mut self, expr: &Expr) -> Taints {
         match &expr.kind {
-            ExprKind::Var(var) => return self.column(var),
-            ExprKind::Param(number) => return vec![is_set(&self.scope.parameters, number.wrapping_sub(1))],
-            ExprKind::SubColumn(at) => return vec![is_set(&self.scope.tested_columns, *at)],
+            ExprKind::Var(var) => return self.column_taints(var),
+            ExprKind::Param(number) => return vec![is_tainted_at(&self.scope.parameters, number.wrapping_sub(1))],
+            ExprKind::SubColumn(at) => return vec![is_tainted_at(&self.scope.tested_columns, *at)],
             ExprKind::FieldSelect(row, at) => {
-                let fields = self.fields(row);
-                return vec![is_set(&fields, if fields.len() == 1 { 0 } else { *at })];
+                let fields = self.field_taints(row);
+                return vec![is_tainted_at(&fields, if fields.len() == 1 { 0 } else { *at })];
             }
             ExprKind::SubLink(link) => {
-                let columns = self.query(&link.query);
+                let columns = self.visit_query(&link.query);
                 let at = if let SubLinkKind::Multi { column, .. } = link.kind { column } else { 0 };
-                let is_tainted = is_set(&columns, at);
+                let is_tainted = is_tainted_at(&columns, at);
                 let outer = std::mem::replace(&mut self.scope.tested_columns, columns);
-                link.test.iter().for_each(|test| _ = self.expr(test));
+                link.test.iter().for_each(|test| _ = self.visit_expr(test));
                 self.scope.tested_columns = outer;
                 return vec![is_tainted];
             }
-            ExprKind::Func(call) if let Some(result) = self.sql_function(call) => return result,
+            ExprKind::Func(call) if let Some(result) = self.visit_sql_function(call) => return result,
             _ => {}
         }
-        let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.expr(operand)));
+        let operands = Vec::from_iter(expr.children().into_iter().map(|operand| self.visit_expr(operand)));
         let is_tainted = operands.contains(&true);
-        self.refuse_order(is_tainted && orders_operands(expr));
+        self.reject_tainted_order(is_tainted && orders_operands(expr));
         match &expr.kind {
             ExprKind::Row(..) | ExprKind::JoinRow(_) => operands,
-            ExprKind::Agg(call) => self.aggregate(call.oid, &operands[call.direct.len()..], &call.order),
-            ExprKind::Window(call) => self.aggregate(call.oid, &operands, &[]),
+            ExprKind::Agg(call) => self.aggregate_taints(call.oid, &operands[call.direct.len()..], &call.order),
+            ExprKind::Window(call) => self.aggregate_taints(call.oid, &operands, &[]),
             // The operand of a simple CASE only chooses the result.
             ExprKind::Case(case) => vec![operands[usize::from(case.arg.is_some())..].contains(&true)],
             _ => vec![is_tainted],
         }
     }
 
-    fn column(&self, var: &Var) -> Taints {
+    fn column_taints(&self, var: &Var) -> Taints {
         let level = self.scope.levels.iter().rev().nth(var.levels_up);
         match (level.and_then(|level| level.get(var.relation)), usize::try_from(var.attnum)) {
             (Some((columns, _)), Ok(0)) => columns.clone(),
-            (Some((columns, _)), Ok(number)) => vec![is_set(columns, number - 1)],
+            (Some((columns, _)), Ok(number)) => vec![is_tainted_at(columns, number - 1)],
             (Some((_, is_table)), Err(_)) => vec![*is_table && var.attnum == XMIN],
             (None, _) => Vec::new(),
         }
     }
 
-    fn aggregate(&mut self, function: u32, arguments: &[bool], order: &[SortGroup]) -> Taints {
+    fn aggregate_taints(&mut self, function: u32, arguments: &[bool], order: &[SortGroup]) -> Taints {
         let is_tainted = arguments.contains(&true);
-        self.refuse_order(is_tainted && matches!(function_name(function), "min" | "max"));
-        self.refuse_order(order.iter().any(|key| is_set(arguments, key.target)));
+        self.reject_tainted_order(is_tainted && matches!(function_name(function), "min" | "max"));
+        self.reject_tainted_order(order.iter().any(|key| is_tainted_at(arguments, key.target)));
         vec![is_tainted && function_name(function) != "count"]
     }
 
     /// Visits the call of an SQL function and its body, and returns the result columns. Returns `None` for any other
     /// function. If the body cannot be analysed, the result is tainted like the arguments.
-    fn sql_function(&mut self, call: &Func) -> Option<Taints> {
+    fn visit_sql_function(&mut self, call: &Func) -> Option<Taints> {
         let runtime = self.runtime;
         let function = runtime.names()?.catalog().function(call.oid).filter(|candidate| candidate.lang == oids::SQL)?;
         let arguments = rupg_analyze::expand_arguments(call).ok()?;
-        let taints = Vec::from_iter(arguments.iter().map(|argument| self.expr(argument)));
+        let taints = Vec::from_iter(arguments.iter().map(|argument| self.visit_expr(argument)));
         let (key, mut result) = ((call.oid, taints.clone()), vec![taints.contains(&true)]);
-        if self.calls.contains_key(&key) || self.depth == MAX_CALL_DEPTH || !(self.follows_all_calls || result[0]) {
-            return Some(self.calls.get(&key).cloned().unwrap_or(result));
+        if self.call_results.contains_key(&key)
+            || self.depth == MAX_CALL_DEPTH
+            || !(self.follows_all_calls || result[0])
+        {
+            return Some(self.call_results.get(&key).cloned().unwrap_or(result));
         }
         // A recursive call finds this entry.
-        self.calls.insert(key.clone(), result.clone());
+        self.call_results.insert(key.clone(), result.clone());
         let types = Vec::from_iter(arguments.iter().take(function.argtypes.len()).map(|argument| argument.ty));
         self.depth += 1;
         if let Ok(SqlBody { script, .. }) = SqlBody::new(call.oid, runtime) {
             for at in (0..script.statements.len()).filter(|at| script.planned(*at)) {
                 if let Ok(Some(query)) = script.analyze(runtime, &types, at) {
-                    result = self.statement(&query, taints.clone());
+                    result = self.visit_statement(&query, taints.clone());
                 }
             }
         }
         self.depth -= 1;
-        self.calls.insert(key, result.clone());
+        self.call_results.insert(key, result.clone());
         Some(result)
     }
 }

@@ -24,12 +24,12 @@ const PREFIX: &str = "pg_object_";
 const FIRST_OID: u32 = 3_060_000_000;
 
 /// Returns the name of the synthetic schema, `pg_object_<id>`, through which stored SQL refers to an object by id.
-pub(crate) fn schema(id: u32) -> String {
+pub(crate) fn schema_name(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
 /// Returns true for the name of a synthetic schema `pg_object_<id>`.
-pub(crate) fn is_schema(name: &str) -> bool {
+pub(crate) fn is_alias_schema(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
@@ -40,7 +40,7 @@ pub fn marker(id: u32) -> String {
 }
 
 /// Returns the `pg_namespace.oid` of the synthetic schema `pg_object_<id>`.
-pub(crate) fn namespace(id: u32) -> u32 {
+pub(crate) fn namespace_oid(id: u32) -> u32 {
     FIRST_OID + id.min(MAX_OBJECTS)
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
 }
 
 /// An occurrence of `pg_object_<id>` in an SQL text, as a schema qualifier or inside a marker comment.
-struct Occurrence {
+struct AliasOccurrence {
     id: u32,
     is_marker: bool,
     /// The byte range of this `pg_object_<id>` in the SQL text: the whole comment with its leading space, or the schema
@@ -59,7 +59,7 @@ struct Occurrence {
 }
 
 /// Returns all occurrences of `pg_object_<id>` outside string literals, in text order.
-fn occurrences(text: &str) -> Vec<Occurrence> {
+fn occurrences(text: &str) -> Vec<AliasOccurrence> {
     let (mut lexer, mut token, mut found) = (rupg_sql::Lexer::new(text), 0..0, Vec::new());
     for (start, _) in text.match_indices(PREFIX) {
         while token.end <= start {
@@ -70,17 +70,17 @@ fn occurrences(text: &str) -> Vec<Occurrence> {
         let end = digits + text[digits..].bytes().take_while(u8::is_ascii_digit).count();
         let Ok(id) = text[digits..end].parse() else { continue };
         if token == (start..end) && text[end..].starts_with('.') {
-            found.push(Occurrence { id, is_marker: false, range: start..end + 1 });
+            found.push(AliasOccurrence { id, is_marker: false, range: start..end + 1 });
         } else if start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/") {
             let space = usize::from(text[..start].ends_with(" /*"));
-            found.push(Occurrence { id, is_marker: true, range: start - 2 - space..end + 2 });
+            found.push(AliasOccurrence { id, is_marker: true, range: start - 2 - space..end + 2 });
         }
     }
     found.dedup_by(|next, first| next.range.start < first.range.end);
     found
 }
 
-fn replace(text: &str, new: impl Fn(&Occurrence) -> String) -> String {
+fn replace(text: &str, new: impl Fn(&AliasOccurrence) -> String) -> String {
     let mut changed = text.to_owned();
     occurrences(text).iter().rev().for_each(|old| changed.replace_range(old.range.clone(), &new(old)));
     changed
@@ -98,10 +98,9 @@ pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
 
 /// Replaces the object ids in a stored SQL text, for a copy of its database in which the objects have new ids.
 pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
-    replace(
-        text,
-        |old| if old.is_marker { format!(" {}", marker(new_id(old.id))) } else { schema(new_id(old.id)) + "." },
-    )
+    replace(text, |old| {
+        if old.is_marker { format!(" {}", marker(new_id(old.id))) } else { schema_name(new_id(old.id)) + "." }
+    })
 }
 
 /// Replaces each `pg_object_<id>.` for which `real_schema` returns the name of a schema with that name.
@@ -115,7 +114,7 @@ pub(crate) fn resolve(text: &str, real_schema: impl Fn(u32) -> Option<String>) -
 /// Prepares a stored SQL text for display. Restores its user-defined casts, removes the `/*pg_object_<id>*/` comments,
 /// and replaces each `pg_object_<id>.` with `qualifier(id)`: the object's real schema and a dot, or nothing.
 pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
-    let text = crate::parse::cast_marks::unmarked(text, crate::parse::collate::Parentheses::None);
+    let text = crate::parse::cast_marks::marks_to_casts(text, crate::parse::collate::ParenthesesMode::None);
     replace(&text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
 }
 
@@ -138,7 +137,7 @@ impl SessionSnapshot {
         if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {
             self.schemas.insert(0, "pg_catalog".to_owned());
         }
-        self.schemas.splice(0..0, marked.into_iter().map(schema));
+        self.schemas.splice(0..0, marked.into_iter().map(schema_name));
         self
     }
 }

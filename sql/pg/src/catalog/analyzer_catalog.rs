@@ -27,7 +27,7 @@ const PLPGSQL_FUNCTIONS: [u32; 3] = [13_560, 13_561, 13_562];
 #[derive(Clone, Debug, Default)]
 pub struct AnalyzerCatalog {
     catalog: Arc<Catalog>,
-    relations: BTreeMap<u32, (String, String)>,
+    relation_names: BTreeMap<u32, (String, String)>,
     /// The user-defined casts, which the rupg library's catalog cannot hold.
     pub(crate) casts: Vec<rupg_catalog::Cast>,
     /// The catalog's types and functions, computed on first use.
@@ -80,19 +80,19 @@ pub struct UniqueKey {
 
 /// Builds a `TypeList` from `types` plus FlareDB's own versions of the two-variable aggregates, such as `corr`.
 pub(crate) fn type_list(mut types: Vec<SessionType>) -> TypeList {
-    types.extend(crate::catalog::bivariate::aggregates(crate::oids::OWN_FUNCTIONS));
+    types.extend(crate::catalog::bivariate::aggregate_rows(crate::oids::OWN_FUNCTIONS));
     types.into()
 }
 
 impl AnalyzerCatalog {
     /// Creates a catalog without user-defined relations.
     pub fn new() -> Self {
-        static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| AnalyzerCatalog::first().catalog);
+        static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| AnalyzerCatalog::bootstrap().catalog);
         AnalyzerCatalog { catalog: Arc::clone(&FIRST), ..AnalyzerCatalog::default() }
     }
     /// Builds the objects that every database has but the rupg library lacks: PL/pgSQL, `information_schema` and the
     /// text search languages.
-    fn first() -> Self {
+    fn bootstrap() -> Self {
         let mut catalog = Catalog::new();
         let others = catalog.next_oid();
         catalog.set_next_oid(crate::oids::PLPGSQL);
@@ -107,13 +107,13 @@ impl AnalyzerCatalog {
             ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
             ("plpgsql_validator", Some(oid::OID), oid::VOID),
         ] {
-            let function = languages::function_in_c(name, "plpgsql", Vec::from_iter(argument), result_type);
+            let function = languages::c_function_row(name, "plpgsql", Vec::from_iter(argument), result_type);
             drop(catalog.create_function(function, &[]));
         }
         catalog.set_next_oid(INFORMATION_SCHEMA);
         drop(catalog.create_schema(INFORMATION_SCHEMA_NAME, OWNER));
         let mut names = AnalyzerCatalog { catalog: Arc::new(catalog), ..AnalyzerCatalog::default() };
-        languages::add(names.catalog_mut()).expect("nothing has the names of the languages yet");
+        languages::add_text_search_languages(names.catalog_mut()).expect("nothing has the names of the languages yet");
         names.catalog_mut().set_next_oid(others);
         names
     }
@@ -122,12 +122,12 @@ impl AnalyzerCatalog {
     /// them to refer to an object by its id.
     pub fn add_aliases(&mut self, text: &str) -> Result<()> {
         for id in aliases::ids(text) {
-            if self.catalog.schema(aliases::namespace(id)).is_none() {
+            if self.catalog.schema(aliases::namespace_oid(id)).is_none() {
                 let (others, catalog) = (self.catalog.next_oid(), self.catalog_mut());
-                catalog.set_next_oid(aliases::namespace(id));
-                catalog.create_schema(&aliases::schema(id), OWNER)?;
+                catalog.set_next_oid(aliases::namespace_oid(id));
+                catalog.create_schema(&aliases::schema_name(id), OWNER)?;
                 catalog.set_next_oid(others);
-                self.forget_types();
+                self.invalidate_type_list();
             }
         }
         Ok(())
@@ -140,7 +140,7 @@ impl AnalyzerCatalog {
         let mut names = self.clone();
         let alias = |oid: u32| {
             let id = object_of(oid).filter(|id| Some(*id) != except)?;
-            Some((oid, self.catalog.schema(aliases::namespace(id))?.oid))
+            Some((oid, self.catalog.schema(aliases::namespace_oid(id))?.oid))
         };
         for (oid, namespace) in self.catalog.functions().filter_map(|function| alias(function.oid)) {
             names.catalog_mut().alter_function(oid, |function| function.namespace = namespace)?;
@@ -152,7 +152,7 @@ impl AnalyzerCatalog {
             names.catalog_mut().alter_opclass(oid, |class| class.namespace = namespace);
         }
         names.collations.shows_ids = true;
-        names.forget_types();
+        names.invalidate_type_list();
         Ok(names)
     }
 
@@ -166,12 +166,12 @@ impl AnalyzerCatalog {
     }
     pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
         (self.catalog, self.before_tables) = (Arc::new(catalog), None);
-        self.forget_types();
+        self.invalidate_type_list();
     }
 
     /// Returns a copy of this catalog as it was at the first call of this method. The keys and defaults of tables that
     /// are added later are analysed against this copy, which avoids cloning the catalog for each table.
-    pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
+    pub(crate) fn base_snapshot(&mut self) -> Arc<AnalyzerCatalog> {
         let base = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(base))
     }
@@ -179,13 +179,13 @@ impl AnalyzerCatalog {
     /// Makes the analyser ignore each type or function for which `is_hidden` is true, until the next
     /// [`AnalyzerCatalog::set_catalog`].
     pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
-        let mut types = session_types::of(self, false);
+        let mut types = session_types::from_catalog(self, false);
         types.retain(|entry| !is_hidden(entry));
         self.types = type_list(types).into();
     }
 
     /// Discards the cached type list, after the catalog's types have changed.
-    pub(crate) fn forget_types(&mut self) {
+    pub(crate) fn invalidate_type_list(&mut self) {
         self.types.take();
         self.types_without_rows.take();
     }
@@ -204,14 +204,14 @@ impl AnalyzerCatalog {
 
     /// Returns the types and functions that are not built into the rupg library.
     pub(crate) fn types(&self) -> &TypeList {
-        self.types.get_or_init(|| type_list(session_types::of(self, false)))
+        self.types.get_or_init(|| type_list(session_types::from_catalog(self, false)))
     }
 
     /// Returns the oids of the user tables in this catalog.
     pub fn tables(&self) -> impl Iterator<Item = u32> {
         let is_table = |kind| matches!(kind, RelKind::Table | RelKind::Partitioned);
         let tables = self.catalog.relations().filter(move |relation| is_table(relation.kind));
-        tables.map(|relation| relation.oid).filter(|oid| id_of(*oid).is_some() && self.relations.contains_key(oid))
+        tables.map(|relation| relation.oid).filter(|oid| id_of(*oid).is_some() && self.relation_names.contains_key(oid))
     }
 
     /// Returns the ROWS estimate of a user-defined set-returning function.
@@ -236,17 +236,17 @@ impl AnalyzerCatalog {
     }
 
     /// Records the schema and name of the relation with this oid.
-    pub(crate) fn call(&mut self, oid: u32, schema: &str, name: &str) {
-        self.relations.insert(oid, (schema.to_owned(), name.to_owned()));
+    pub(crate) fn set_relation_name(&mut self, oid: u32, schema: &str, name: &str) {
+        self.relation_names.insert(oid, (schema.to_owned(), name.to_owned()));
     }
 
     /// Returns the schema name and the name of the relation with this oid, or `None` if it was not added to this
     /// catalog.
     pub fn relation(&self, oid: u32) -> Option<(&str, &str)> {
-        self.relations.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
+        self.relation_names.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
     }
 
-    pub(crate) fn namespace(&mut self, schema: &str) -> Result<u32> {
+    pub(crate) fn ensure_schema(&mut self, schema: &str) -> Result<u32> {
         match self.catalog.schema_by_name(schema) {
             _ if schema == "public" => Ok(PUBLIC),
             _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
@@ -271,7 +271,7 @@ impl AnalyzerCatalog {
 
     /// Adds a schema, such as a temporary one, unless it already exists.
     pub fn add_schema(&mut self, schema: &str) -> Result<()> {
-        self.namespace(schema).map(drop)
+        self.ensure_schema(schema).map(drop)
     }
 
     /// Returns the name of a schema that was added to this catalog.
@@ -282,7 +282,7 @@ impl AnalyzerCatalog {
     /// Adds a placeholder relation, so that `regclass` can resolve and show its name. Does nothing if the name or oid
     /// exists.
     pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
-        let namespace = self.namespace(schema)?;
+        let namespace = self.ensure_schema(schema)?;
         if self.catalog.relation(oid).is_some() {
             return Ok(());
         }
@@ -310,7 +310,7 @@ impl AnalyzerCatalog {
 
     /// Makes a sequence owned by a table's column, given by its 1-based position.
     pub fn own_sequence(&mut self, schema: &str, name: &str, table: u32, column: i16) -> Result<()> {
-        let namespace = self.namespace(schema)?;
+        let namespace = self.ensure_schema(schema)?;
         let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|relation| relation.oid) else {
             return Ok(());
         };
@@ -322,7 +322,7 @@ impl AnalyzerCatalog {
     pub(crate) fn record_relation_name(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
         let found = self.catalog.relation_by_name(namespace, name);
         let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
-        self.call(oid, schema, name);
+        self.set_relation_name(oid, schema, name);
         Ok(())
     }
 

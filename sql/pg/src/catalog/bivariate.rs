@@ -24,13 +24,13 @@ const STATE: u32 = 1022;
 const NUMBERS: usize = 6;
 
 /// Returns true for the support functions of `corr`, `covar_…` and `regr_…` that take the six-number state array.
-pub(crate) fn has_state(function: u32) -> bool {
+pub(crate) fn takes_state_array(function: u32) -> bool {
     matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
 }
 
 /// Returns the `pg_aggregate` rows of FlareDB's versions of `corr`, `covar_…` and `regr_…`. Each function oid in them
 /// is PostgreSQL's oid plus `offset`.
-pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
+pub(crate) fn aggregate_rows(offset: u32) -> impl Iterator<Item = SessionType> {
     AGGREGATES.zip(FINALS).map(move |(aggregate, last)| {
         SessionType::Aggregate(SessionAggregate {
             fnoid: offset + aggregate,
@@ -49,24 +49,24 @@ pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
 /// Runs a transition, combine or final function of the two-variable aggregates, on the six-number state of PostgreSQL
 /// 15.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let state = arguments.first().map_or_else(|| Err(malformed()), numbers)?;
+    let state = arguments.first().map_or_else(|| Err(malformed_state_error()), decode_state)?;
     if FINALS.contains(&function) {
-        return Ok(result(function, state).map_or(Value::Null, Value::Float8));
+        return Ok(final_value(function, state).map_or(Value::Null, Value::Float8));
     }
     // PostgreSQL 15's aggregate state has six numbers. The rupg library expects two more, which it uses to special-case
     // inputs that are all equal. Pass NaN for both, which disables that special case.
     let widened = |argument: &Value| match argument {
-        Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
+        Value::Array(_) => Ok(encode_state(decode_state(argument)?.into_iter().chain([f64::NAN; 2]))),
         number => Ok(number.clone()),
     };
     let arguments = arguments.iter().map(widened).collect::<Result<Vec<_>>>()?;
-    let Value::Array(next) = rupg_func::kernel(function).ok_or_else(malformed)?(call, &arguments)? else {
-        return Err(malformed());
+    let Value::Array(next) = rupg_func::kernel(function).ok_or_else(malformed_state_error)?(call, &arguments)? else {
+        return Err(malformed_state_error());
     };
     Ok(Value::Array(Box::new(Array::one(next.values.into_iter().take(NUMBERS).collect()))))
 }
 
-fn result(function: u32, [n, sx, sxx, sy, syy, sxy]: [f64; NUMBERS]) -> Option<f64> {
+fn final_value(function: u32, [n, sx, sxx, sy, syy, sxy]: [f64; NUMBERS]) -> Option<f64> {
     let has_slope = sxx != 0.0;
     match function - FINALS.start() {
         _ if n < 1.0 => None,
@@ -84,17 +84,17 @@ fn result(function: u32, [n, sx, sxx, sy, syy, sxy]: [f64; NUMBERS]) -> Option<f
     }
 }
 
-fn numbers(state: &Value) -> Result<[f64; NUMBERS]> {
-    let Value::Array(state) = state else { return Err(malformed()) };
+fn decode_state(state: &Value) -> Result<[f64; NUMBERS]> {
+    let Value::Array(state) = state else { return Err(malformed_state_error()) };
     let number = |value: &Option<Value>| if let Some(Value::Float8(number)) = value { Some(*number) } else { None };
     let all: Option<Vec<f64>> = state.values.iter().map(number).collect();
-    all.and_then(|all| all.try_into().ok()).ok_or_else(malformed)
+    all.and_then(|all| all.try_into().ok()).ok_or_else(malformed_state_error)
 }
 
-fn array(numbers: impl Iterator<Item = f64>) -> Value {
+fn encode_state(numbers: impl Iterator<Item = f64>) -> Value {
     Value::Array(Box::new(Array::one(numbers.map(|number| Some(Value::Float8(number))).collect())))
 }
 
-fn malformed() -> Error {
+fn malformed_state_error() -> Error {
     Error::new(rupg_common::SqlState::INVALID_PARAMETER_VALUE, "expected 6-element float8 array")
 }

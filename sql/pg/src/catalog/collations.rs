@@ -13,8 +13,8 @@ use crate::{
     extensions::base_type,
     oids::{object_of, oid_of},
     parse::{
-        collate::{self, Parentheses},
-        parsed::{qualified, quoted},
+        collate::{self, ParenthesesMode},
+        parsed::{qualified_name, quoted},
     },
 };
 
@@ -45,13 +45,13 @@ pub(crate) struct CollationCatalog {
 }
 
 /// Returns the error 42704 for the collation with this dotted name.
-pub(crate) fn undefined(name: &[String]) -> Error {
+pub(crate) fn undefined_error(name: &[String]) -> Error {
     let message = format!("collation \"{}\" for encoding \"UTF8\" does not exist", name.join("."));
     Error::new(SqlState::UNDEFINED_OBJECT, message)
 }
 
 /// Returns the error 42804 for a COLLATE clause on a value of this type.
-pub(crate) fn not_collatable(type_oid: u32) -> Error {
+pub(crate) fn not_collatable_error(type_oid: u32) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, format!("collations are not supported by type {}", types::name(type_oid)))
 }
 
@@ -59,7 +59,7 @@ impl AnalyzerCatalog {
     /// Sets the collation of the database.
     pub fn set_default_collation(&mut self, default: Collation) {
         if std::mem::replace(&mut self.collations.default, default) != default {
-            self.forget_types();
+            self.invalidate_type_list();
         }
     }
 
@@ -104,19 +104,19 @@ impl AnalyzerCatalog {
             }
             _ => self.collations.objects.iter().find_map(|(oid, object)| {
                 let is_named = object.schema == schema && object.name == name;
-                (is_named || object_of(*oid).is_some_and(|id| aliases::schema(id) == schema)).then_some(*oid)
+                (is_named || object_of(*oid).is_some_and(|id| aliases::schema_name(id) == schema)).then_some(*oid)
             }),
         };
         let oid = match parts {
             [name] => {
                 let implicit = Some("pg_catalog").filter(|_| !schemas.iter().any(|schema| schema == "pg_catalog"));
-                let path = schemas.iter().map(String::as_str).filter(|schema| !aliases::is_schema(schema));
+                let path = schemas.iter().map(String::as_str).filter(|schema| !aliases::is_alias_schema(schema));
                 implicit.into_iter().chain(path).find_map(|schema| within(schema, name))
             }
             [schema, name] | [_, schema, name] => within(schema, name),
             _ => None,
         };
-        oid.and_then(|oid| self.collation(oid)).ok_or_else(|| undefined(parts))
+        oid.and_then(|oid| self.collation(oid)).ok_or_else(|| undefined_error(parts))
     }
 
     /// Returns the name of a collation without its schema and without quotes.
@@ -127,18 +127,18 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the name of a collation as SQL, with its schema unless the search path `schemas` finds it.
-    pub(crate) fn shown_collation(&self, oid: u32, schemas: &[String]) -> String {
+    pub(crate) fn collation_display_name(&self, oid: u32, schemas: &[String]) -> String {
         let name = self.collation_name(oid);
         match self.find_collation(&[name.to_owned()], schemas) {
             Ok(found) if found.oid == oid => quoted(name),
-            _ => qualified(self.collations.objects.get(&oid).map_or("pg_catalog", |object| &object.schema), name),
+            _ => qualified_name(self.collations.objects.get(&oid).map_or("pg_catalog", |object| &object.schema), name),
         }
     }
 
     /// Returns the name by which a stored definition refers to a collation. It survives a rename.
-    fn pinned_collation(&self, oid: u32) -> String {
+    fn pinned_collation_name(&self, oid: u32) -> String {
         match object_of(oid) {
-            Some(id) => qualified(&aliases::schema(id), self.collation_name(oid)),
+            Some(id) => qualified_name(&aliases::schema_name(id), self.collation_name(oid)),
             None => quoted(self.collation_name(oid)),
         }
     }
@@ -146,17 +146,23 @@ impl AnalyzerCatalog {
     /// Rewrites the COLLATE clauses of a definition so that they no longer depend on the search path `schemas`. The
     /// names are spelled as in the catalog `new`. Fails with 42704 for an unknown collation.
     pub(crate) fn with_pinned_collations(&self, text: &str, schemas: &[String], new: &Self) -> Result<String> {
-        collate::with_names(text, |name| Ok(new.pinned_collation(self.find_collation(name, schemas)?.oid)))
+        collate::map_collation_names(
+            text,
+            |name| Ok(new.pinned_collation_name(self.find_collation(name, schemas)?.oid)),
+        )
     }
 
     /// Turns the markers in a deparsed text into COLLATE clauses, for a reader with the search path `schemas`. Unless
     /// the text is to be stored, it also gets its user-defined casts back.
-    pub(crate) fn with_collate_clauses(&self, text: &str, parentheses: Parentheses, schemas: &[String]) -> String {
-        let with_casts = (!self.collations.shows_ids).then(|| crate::parse::cast_marks::unmarked(text, parentheses));
+    pub(crate) fn with_collate_clauses(&self, text: &str, parentheses: ParenthesesMode, schemas: &[String]) -> String {
+        let with_casts =
+            (!self.collations.shows_ids).then(|| crate::parse::cast_marks::marks_to_casts(text, parentheses));
         let text = with_casts.as_deref().unwrap_or(text);
-        collate::unmarked(text, parentheses, &|name| match self.find_collation(&collate::name_parts(name), schemas) {
-            Ok(found) if self.collations.shows_ids => self.pinned_collation(found.oid),
-            Ok(found) => self.shown_collation(found.oid, schemas),
+        collate::markers_to_clauses(text, parentheses, &|name| match self
+            .find_collation(&collate::name_parts(name), schemas)
+        {
+            Ok(found) if self.collations.shows_ids => self.pinned_collation_name(found.oid),
+            Ok(found) => self.collation_display_name(found.oid, schemas),
             Err(_) => name.to_owned(),
         })
     }
@@ -165,7 +171,7 @@ impl AnalyzerCatalog {
     /// collation (`pg_type.typcollation`).
     pub fn type_collation(&self, type_oid: u32) -> Option<Collation> {
         let row = types::row(type_oid).filter(|row| row.collation != 0)?;
-        if base_type::within(type_oid).is_some_and(|(_, base)| !base.is_text) {
+        if base_type::find_through_arrays(type_oid).is_some_and(|(_, base)| !base.is_text) {
             return None;
         }
         let inner = [row.base, row.elem].into_iter().find(|inner| object_of(*inner).is_some());
@@ -190,7 +196,7 @@ impl AnalyzerCatalog {
 
     /// Returns the collation of VALUE in the CHECK constraints of a domain. As in PostgreSQL, it is that of the base
     /// type, whatever the domain's COLLATE clause says.
-    pub(crate) fn checked_value_collation(&self, domain: u32) -> Option<Collation> {
+    pub(crate) fn domain_value_collation(&self, domain: u32) -> Option<Collation> {
         let domain_row = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref());
         self.domain_collation(domain_row.map_or(domain, |domain_row| domain_row.base))
     }

@@ -80,11 +80,11 @@ pub fn named(text: &str) -> Option<&'static str> {
 }
 
 /// Adds the dictionaries and configurations of all languages to a new catalog.
-pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
+pub(crate) fn add_text_search_languages(catalog: &mut Catalog) -> Result<()> {
     catalog.set_next_oid(FIRST);
     for (function, arguments) in [("dsnowball_init", 1), ("dsnowball_lexize", 4)] {
         catalog.create_function(
-            function_in_c(function, "dict_snowball", vec![oid::INTERNAL; arguments], oid::INTERNAL),
+            c_function_row(function, "dict_snowball", vec![oid::INTERNAL; arguments], oid::INTERNAL),
             &[],
         )?;
     }
@@ -95,7 +95,7 @@ pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
 }
 
 /// Describes a C function from one of PostgreSQL's libraries. It is only listed in `pg_proc`, and never called.
-pub(crate) fn function_in_c(name: &str, library: &str, argtypes: Vec<u32>, rettype: u32) -> Function {
+pub(crate) fn c_function_row(name: &str, library: &str, argtypes: Vec<u32>, rettype: u32) -> Function {
     Function {
         oid: 0,
         name: name.to_owned(),

@@ -12,11 +12,11 @@ use crate::{
 /// Converts a catalog's user-defined types, functions and operators to the rupg library's `SessionType` entries. SQL
 /// and C functions are presented as PL/pgSQL, so that rupg calls back into FlareDB to run them, unless `is_shown` is
 /// set.
-pub(crate) fn of(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionType> {
+pub(crate) fn from_catalog(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionType> {
     let catalog: &Catalog = names.catalog();
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
-        catalog.types().filter(|row| user(row.oid)).filter_map(|row| session_type(catalog, row)).collect();
+        catalog.types().filter(|row| user(row.oid)).filter_map(|row| type_entry(catalog, row)).collect();
     // Skip range constructors, because the range type's own entry includes them.
     let made_with: Vec<u32> = catalog
         .depends()
@@ -25,8 +25,8 @@ pub(crate) fn of(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionT
         .map(|row| row.object.oid)
         .collect();
     let functions = catalog.functions().filter(|function| user(function.oid) && !made_with.contains(&function.oid));
-    all.extend(functions.map(|row| SessionType::Function(function(catalog, row, is_shown))));
-    all.extend(catalog.operators().map(operator));
+    all.extend(functions.map(|row| SessionType::Function(function_entry(catalog, row, is_shown))));
+    all.extend(catalog.operators().map(operator_entry));
     all.extend(catalog.aggregates().map(|row| {
         SessionType::Aggregate(builtin::SessionAggregate {
             fnoid: row.function,
@@ -40,7 +40,7 @@ pub(crate) fn of(names: &crate::AnalyzerCatalog, is_shown: bool) -> Vec<SessionT
             initval: row.initval.clone(),
         })
     }));
-    base_type::catalog::complete(&mut all, catalog);
+    base_type::catalog::add_extension_entries(&mut all, catalog);
     all.iter_mut().for_each(|session_type| domain_checks::use_overrides(session_type, names));
     add_aliases(&mut all, catalog, is_shown);
     all
@@ -63,7 +63,7 @@ pub(super) fn has_hidden_row_type(catalog: &Catalog) -> bool {
 /// that stored SQL can refer to it by id. A lookup by oid still finds the entry in the real schema.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, is_shown: bool) {
     let alias = |oid: u32, real: u32| {
-        Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
+        Some(catalog.schema(aliases::namespace_oid(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|session_type| {
         let SessionType::Operator(row) = session_type else { return None };
@@ -75,11 +75,11 @@ fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, is_shown: bool) {
     all.extend(operators);
     all.extend(catalog.functions().filter_map(|row| {
         let namespace = alias(row.oid, row.namespace)?;
-        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function(catalog, row, is_shown) }))
+        Some(SessionType::Function(builtin::SessionFunction { namespace, ..function_entry(catalog, row, is_shown) }))
     }));
 }
 
-fn function(catalog: &Catalog, function: &Function, is_shown: bool) -> builtin::SessionFunction {
+fn function_entry(catalog: &Catalog, function: &Function, is_shown: bool) -> builtin::SessionFunction {
     let Function {
         oid, namespace, lang, strict, retset, volatile, cost, leakproof, kind, rettype, nargdefaults, ..
     } = *function;
@@ -108,7 +108,7 @@ fn function(catalog: &Catalog, function: &Function, is_shown: bool) -> builtin::
     }
 }
 
-fn operator(row: &Operator) -> SessionType {
+fn operator_entry(row: &Operator) -> SessionType {
     SessionType::Operator(builtin::SessionOperator {
         oid: row.oid,
         name: row.name.clone(),
@@ -127,7 +127,7 @@ fn operator(row: &Operator) -> SessionType {
 
 /// `pg_language.oid` of the language `internal`.
 const INTERNAL: u32 = 12;
-fn session_type(catalog: &Catalog, row: &Type) -> Option<SessionType> {
+fn type_entry(catalog: &Catalog, row: &Type) -> Option<SessionType> {
     let array = catalog.type_by_oid(row.array)?;
     let (oid, name, namespace) = (row.oid, row.name.clone(), row.namespace);
     let (array, array_name) = (array.oid, array.name.clone());

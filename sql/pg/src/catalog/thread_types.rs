@@ -55,7 +55,7 @@ fn address(list: &TypeList) -> usize {
 }
 
 /// Returns true if `list` is currently registered in the rupg library's thread-local list of types and functions.
-pub(crate) fn has(list: &TypeList) -> bool {
+pub(crate) fn is_installed(list: &TypeList) -> bool {
     INSTALLED.with_borrow(|lists| lists.iter().any(|candidate| Arc::ptr_eq(candidate, list)))
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn replace(list: &TypeList) {
 /// Ensures that the rupg library on this thread knows the types and functions of `list`.
 #[inline]
 pub(crate) fn include(list: &TypeList) {
-    if LAST.replace(address(list)) != address(list) && !has(list) {
+    if LAST.replace(address(list)) != address(list) && !is_installed(list) {
         install(list);
     }
 }
@@ -95,7 +95,7 @@ fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     let (mut first, mut merged) = (BTreeMap::new(), Vec::new());
     for (number, list) in lists.iter().enumerate() {
         for entry in list.iter() {
-            let (owner, last_met, visible) = first.entry(key(entry)).or_insert((number, number, entry));
+            let (owner, last_met, visible) = first.entry(merge_key(entry)).or_insert((number, number, entry));
             if *owner == number {
                 merged.push(entry.clone());
             } else if std::mem::replace(last_met, number) != number && *visible != entry {
@@ -108,7 +108,7 @@ fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
 
 /// Returns the key that identifies an entry when type lists are merged: `(kind, oid, schema, left operand type)`. The
 /// oid alone is not enough, because one function or operator may be listed in several schemas or for several types.
-fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
+fn merge_key(entry: &SessionType) -> (u8, u32, u32, u32) {
     match entry {
         SessionType::Domain(domain) => (0, domain.rows.oid, 0, 0),
         SessionType::Row(row) => (0, row.oid, 0, 0),
@@ -122,10 +122,10 @@ fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
 
 /// Runs `work`, and then restores the user-defined types that were registered with the rupg library on this thread. Use
 /// this around code that may replace them, such as the deparser.
-pub(crate) fn restoring<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_types_restored<T>(work: impl FnOnce() -> T) -> T {
     let before = INSTALLED.with_borrow(|lists| lists.iter().find(|list| address(list) == LAST.get()).cloned());
     let result = work();
-    before.iter().for_each(|list| if has(list) { include(list) } else { replace(list) });
+    before.iter().for_each(|list| if is_installed(list) { include(list) } else { replace(list) });
     result
 }
 
@@ -149,7 +149,7 @@ mod tests {
         let _statement = RetainTypesGuard::new();
         include(&a);
         assert_eq!(type_names(), ["a", "b"]);
-        restoring(|| {
+        with_types_restored(|| {
             include(&renamed);
             assert_eq!(type_names(), ["c", ""]);
         });

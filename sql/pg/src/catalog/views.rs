@@ -22,7 +22,7 @@ use crate::{
 
 /// The definition of a system view.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct SystemView {
     /// The CREATE VIEW statement.
     pub text: String,
     /// The system relations that the query references, as positions in `relations::all()`.
@@ -45,25 +45,26 @@ const CALLS: [(&str, &str); 3] = [
 const GONE: (&str, &str) = ("element_types", "domain_default");
 
 /// The view definitions, each built when a statement first references it.
-static VIEWS: LazyLock<Vec<OnceLock<Option<View>>>> =
+static VIEWS: LazyLock<Vec<OnceLock<Option<SystemView>>>> =
     LazyLock::new(|| relations::all().iter().map(|_| OnceLock::new()).collect());
 
 /// Returns the view at this position in `relations::all()`, or `None` if FlareDB treats that relation as a table.
-pub(crate) fn at(place: usize) -> Option<&'static View> {
-    VIEWS.get(place)?.get_or_init(|| view(&relations::all()[place])).as_ref()
+pub(crate) fn view_at(place: usize) -> Option<&'static SystemView> {
+    VIEWS.get(place)?.get_or_init(|| load_view(&relations::all()[place])).as_ref()
 }
 
 /// Returns the query of the CREATE VIEW for `name` in a script.
-fn query_in(script: &'static str, name: &str) -> Option<&'static str> {
+fn find_view_query(script: &'static str, name: &str) -> Option<&'static str> {
     let (_, rest) = script.split_once(&format!("\nCREATE VIEW {name} AS"))?;
     rest.split(";\n").next()
 }
 
-fn view(relation: &SystemRelation) -> Option<View> {
+fn load_view(relation: &SystemRelation) -> Option<SystemView> {
     let is_standard = relation.schema == INFORMATION_SCHEMA_NAME;
     let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
-    let own_query = query_in(include_str!("views.sql"), relation.name);
-    let mut query = own_query.or_else(|| query_in(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
+    let own_query = find_view_query(include_str!("views.sql"), relation.name);
+    let mut query =
+        own_query.or_else(|| find_view_query(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
     for (original, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
         query = query.replace(original, meant);
     }
@@ -73,7 +74,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
     let (mut names, mut is_apart) = (Vec::new(), false);
     each_node(&mut node, &mut |node| match node {
         Node::RangeVar(range) => {
-            let position_in = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
+            let position_in = |schema| relations::index_of(schema, range.relname.as_deref().unwrap_or_default());
             let library_query = position_in(INFORMATION_SCHEMA_NAME)
                 .filter(|_| is_standard)
                 .or_else(|| position_in(relations::PG_CATALOG));
@@ -90,13 +91,13 @@ fn view(relation: &SystemRelation) -> Option<View> {
     }
     names.sort_unstable();
     names.dedup();
-    let (name, output_columns) = (relation.name, columns(&node));
+    let (name, output_columns) = (relation.name, output_column_names(&node));
     let column_names = relation.columns.iter().map(|(column, _)| *column);
     if output_columns
         .as_ref()
         .is_some_and(|output_columns| output_columns.iter().map(String::as_str).eq(column_names.clone()))
     {
-        return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
+        return Some(SystemView { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
     // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 15.
     let column = |column: &str| match (name, column) == GONE {
@@ -111,11 +112,11 @@ fn view(relation: &SystemRelation) -> Option<View> {
         false => Some(format!("\"{column}\"")),
     };
     let columns = column_names.map(column).collect::<Option<Vec<String>>>()?.join(", ");
-    Some(View { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
+    Some(SystemView { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
 }
 
 /// Returns the names of a query's output columns, or `None` if one has no explicit name, such as `*`.
-fn columns(query: &Node) -> Option<Vec<String>> {
+fn output_column_names(query: &Node) -> Option<Vec<String>> {
     let Node::SelectStmt(select) = query else { return None };
     let mut first = &**select;
     while let Some(left) = &first.larg {
@@ -147,7 +148,7 @@ mod tests {
     fn every_view_gives_its_columns() {
         let mut apart = Vec::new();
         for (place, relation) in relations::all().iter().enumerate().filter(|(_, relation)| relation.is_view) {
-            if at(place).is_none() {
+            if view_at(place).is_none() {
                 apart.push(relation.name);
                 continue;
             }

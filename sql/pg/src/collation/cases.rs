@@ -21,12 +21,12 @@ impl Collator {
     }
 
     /// Returns true if the cases of letters are not those of the locale `C.UTF-8`.
-    pub(crate) fn has_own_cases(self) -> bool {
+    pub(crate) fn has_special_casing(self) -> bool {
         self.is_icu() || self.is_turkic()
     }
 
     /// Fails with 0A000 for the letters that ICU maps by special rules of a language.
-    fn check_cases(self, text: &str, to_upper: bool) -> Result<()> {
+    fn check_case_mapping(self, text: &str, to_upper: bool) -> Result<()> {
         let has_accent = |letter| matches!(letter, 'Ì' | 'Í' | 'Ĩ' | '\u{300}'..='\u{36f}');
         match self.language() {
             "lt" if text.contains(has_accent) => Err(not_yet("the case of accents under a Lithuanian collation")),
@@ -37,7 +37,7 @@ impl Collator {
 
     /// Returns the text in lower case. ICU may change its length, which the C library never does.
     pub(crate) fn lower(self, text: &str) -> Result<String> {
-        self.check_cases(text, false)?;
+        self.check_case_mapping(text, false)?;
         let text: &str = if self.is_turkic() { &text.replace('İ', "i").replace('I', "ı") } else { text };
         let one = |letter: char| letter.to_lowercase().next().unwrap_or(letter);
         Ok(if self.is_icu() { text.to_lowercase() } else { text.chars().map(one).collect() })
@@ -45,7 +45,7 @@ impl Collator {
 
     /// Returns the text in upper case. Only under ICU does `ß` become `SS`.
     pub(crate) fn upper(self, text: &str) -> Result<String> {
-        self.check_cases(text, true)?;
+        self.check_case_mapping(text, true)?;
         let text: &str = if self.is_turkic() { &text.replace('i', "İ") } else { text };
         let one = |letter: char| Some(letter.to_uppercase()).filter(|all| all.len() == 1)?.next();
         Ok(if self.is_icu() {
@@ -57,7 +57,7 @@ impl Collator {
 
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
     /// two letters or two digits (Unicode Standard Annex 29).
-    pub(crate) fn capitalized(self, text: &str) -> Result<String> {
+    pub(crate) fn initcap(self, text: &str) -> Result<String> {
         let (letters, mut result, mut at) = (Vec::from_iter(text.chars()), String::new(), 0);
         let continues = |at: usize| {
             let is_between = |test: fn(char) -> bool| {

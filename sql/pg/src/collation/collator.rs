@@ -13,7 +13,7 @@ use rupg_common::{Error, Result, SqlState};
 use super::{CollationDefinition, LocaleProvider};
 
 /// The version of the keys that this build computes. It must change with the versions of `icu_collator` and its data,
-/// with the options that a locale is translated to, and with `punctuation_level`. Indexes record it.
+/// with the options that a locale is translated to, and with `push_punctuation_level`. Indexes record it.
 pub const KEY_VERSION: &str = "icu4x-2.4.1";
 
 /// The number of collators at which a process refuses to open another locale, because collators are never freed.
@@ -65,7 +65,10 @@ impl Collator {
             None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
                 Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
             }
-            None => Ok(Self::add(is_it, CollatorRules::Locale(definition.clone(), Box::new(definition.open()?)))),
+            None => Ok(Self::register(
+                is_it,
+                CollatorRules::Locale(definition.clone(), Box::new(definition.open_icu_collator()?)),
+            )),
         }
     }
 
@@ -77,11 +80,11 @@ impl Collator {
     }
 
     /// Returns the collator of rows whose fields have these collators, or `None` if no field has one.
-    pub(crate) fn of_fields(fields: &[Option<Collator>]) -> Option<Self> {
+    pub(crate) fn for_row_fields(fields: &[Option<Collator>]) -> Option<Self> {
         fields.iter().flatten().next()?;
         let is_it =
             |rules: &CollatorRules| matches!(rules, CollatorRules::Fields(stored_fields) if stored_fields == fields);
-        Some(Self::find(is_it).unwrap_or_else(|| Self::add(is_it, CollatorRules::Fields(fields.to_vec()))))
+        Some(Self::find(is_it).unwrap_or_else(|| Self::register(is_it, CollatorRules::Fields(fields.to_vec()))))
     }
 
     fn find(is_it: impl Fn(&CollatorRules) -> bool) -> Option<Self> {
@@ -90,7 +93,7 @@ impl Collator {
     }
 
     /// Registers a collator, unless another thread has just done so.
-    fn add(is_it: impl Fn(&CollatorRules) -> bool, rules: CollatorRules) -> Self {
+    fn register(is_it: impl Fn(&CollatorRules) -> bool, rules: CollatorRules) -> Self {
         let mut all = COLLATORS.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(collator) = all.iter().copied().find(|entry| is_it(&entry.rules)) {
             return Collator(collator);
@@ -116,7 +119,7 @@ impl Collator {
     }
 
     /// For the collator of a row, returns those of its fields.
-    pub(super) fn fields(self) -> Option<&'static [Option<Collator>]> {
+    pub(super) fn field_collators(self) -> Option<&'static [Option<Collator>]> {
         match &self.0.rules {
             CollatorRules::Locale(..) => None,
             CollatorRules::Fields(fields) => Some(fields),
@@ -150,7 +153,7 @@ impl Collator {
         if let CollatorRules::Locale(definition, collator) = &self.0.rules {
             let Ok(()) = collator.write_sort_key_to(text, &mut key);
             if definition.provider == LocaleProvider::Libc {
-                punctuation_level(text, &mut key);
+                push_punctuation_level(text, &mut key);
             }
         }
         key
@@ -187,7 +190,7 @@ impl Collator {
 /// and symbols only if all else is equal. They then sort before letters and digits, and by their code points.
 ///
 /// The level lists each such character after the number of other characters before it.
-fn punctuation_level(text: &str, key: &mut Vec<u8>) {
+fn push_punctuation_level(text: &str, key: &mut Vec<u8>) {
     const LEVEL_SEPARATOR: u8 = 1;
     const EMPTY_RUN: u8 = 2;
     let mut run = EMPTY_RUN;

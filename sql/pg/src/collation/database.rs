@@ -45,7 +45,7 @@ impl DatabaseLocale {
             return Ok(Collation { ctype, ..order });
         }
         let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
-        Ok(Collation { is_ascii: classes.is_ascii(), ctype, ..order })
+        Ok(Collation { is_ascii: classes.has_ascii_ctype(), ctype, ..order })
     }
 
     /// Fails with 42809 for an unknown name of the C library, with 22023 for an invalid one of ICU, and with 0A000 for

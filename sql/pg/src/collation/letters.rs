@@ -18,13 +18,13 @@ pub enum LetterRules {
 }
 
 impl LetterRules {
-    /// The name under which [`Session::setting`] returns the [`LetterRules::name`] for the database's LC_CTYPE. It
+    /// The name under which [`Session::setting`] returns the [`LetterRules::setting_value`] for the database's LC_CTYPE. It
     /// contains a NUL, so no statement can use it.
     pub(crate) const SETTING: &str = "\0lc_ctype";
 
     pub(super) fn of_locale(locale: &CollationDefinition) -> Self {
         match locale.language() {
-            _ if locale.is_ascii() => LetterRules::Ascii,
+            _ if locale.has_ascii_ctype() => LetterRules::Ascii,
             "tr" | "az" => LetterRules::Turkic,
             _ => LetterRules::Unicode,
         }
@@ -44,12 +44,12 @@ impl LetterRules {
         let name = session.setting(Self::SETTING);
         [LetterRules::Ascii, LetterRules::Turkic]
             .into_iter()
-            .find(|candidate| candidate.name() == name.as_deref())
+            .find(|candidate| candidate.setting_value() == name.as_deref())
             .unwrap_or_default()
     }
 
     /// Returns the value of [`LetterRules::SETTING`]; `None` for the default.
-    pub(crate) fn name(self) -> Option<&'static str> {
+    pub(crate) fn setting_value(self) -> Option<&'static str> {
         match self {
             LetterRules::Unicode => None,
             LetterRules::Ascii => Some("ascii"),

@@ -104,7 +104,7 @@ impl CollationDefinition {
     }
 
     /// Returns true if only ASCII letters have a case.
-    pub(crate) fn is_ascii(&self) -> bool {
+    pub(crate) fn has_ascii_ctype(&self) -> bool {
         self.is_libc(&["C", "POSIX"])
     }
 
@@ -115,15 +115,15 @@ impl CollationDefinition {
 
     /// Creates ICU's collator. Fails with 22023 for an invalid locale, and with 0A000 for an option that `icu_collator`
     /// would silently ignore.
-    pub(super) fn open(&self) -> Result<CollatorBorrowed<'static>> {
+    pub(super) fn open_icu_collator(&self) -> Result<CollatorBorrowed<'static>> {
         let mut options = CollatorOptions::default();
         let (mut tag, keywords) = match self.provider {
-            LocaleProvider::Icu => split(&self.locale),
+            LocaleProvider::Icu => split_icu_locale(&self.locale),
             LocaleProvider::Libc => {
                 // The GNU C library passes over blanks, punctuation and symbols, except those of currencies.
                 options.alternate_handling = Some(AlternateHandling::Shifted);
                 options.max_variable = Some(MaxVariable::Symbol);
-                (self.libc_tag().ok_or_else(|| self.invalid())?, Vec::new())
+                (self.libc_tag().ok_or_else(|| self.invalid_locale_error())?, Vec::new())
             }
         };
         // ICU uses its root rules for a name that is not that of a language.
@@ -144,13 +144,13 @@ impl CollationDefinition {
                 // The rules for Canada's French are the root's with this option.
                 ("kb", "true") if matches!(tag.as_str(), "und" | "en" | "fr") => tag = "fr-ca".to_owned(),
                 _ => set_option(&mut options, key, value).ok_or_else(|| match key.as_str() {
-                    "ks" | "ka" | "kc" | "kf" | "kn" | "kv" => self.invalid(),
+                    "ks" | "ka" | "kc" | "kf" | "kn" | "kv" => self.invalid_locale_error(),
                     _ => not_yet(&format!("the option {key}-{value} of a collation")),
                 })?,
             }
         }
-        let locale = Locale::try_from_str(&tag).map_err(|_| self.invalid())?;
-        CollatorBorrowed::try_new(CollatorPreferences::from(&locale), options).map_err(|_| self.invalid())
+        let locale = Locale::try_from_str(&tag).map_err(|_| self.invalid_locale_error())?;
+        CollatorBorrowed::try_new(CollatorPreferences::from(&locale), options).map_err(|_| self.invalid_locale_error())
     }
 
     /// Translates a name such as `de_AT.UTF-8` to `de-AT`. Returns `None` for another form, language or encoding.
@@ -163,7 +163,7 @@ impl CollationDefinition {
         is_known.then(|| format!("{language}-{region}"))
     }
 
-    fn invalid(&self) -> Error {
+    fn invalid_locale_error(&self) -> Error {
         let locale = &self.locale;
         let message = match self.provider {
             LocaleProvider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
@@ -174,7 +174,7 @@ impl CollationDefinition {
 }
 
 /// Splits the name of an ICU locale into its language tag and its keywords with their values, all in lower case.
-fn split(locale: &str) -> (String, Vec<(String, String)>) {
+fn split_icu_locale(locale: &str) -> (String, Vec<(String, String)>) {
     let lower = locale.to_ascii_lowercase();
     let (name, old) = lower.split_once('@').unwrap_or((&lower, ""));
     let name = name.split('.').next().unwrap_or_default().replace('_', "-");

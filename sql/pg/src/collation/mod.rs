@@ -32,7 +32,7 @@ pub use database::DatabaseLocale;
 pub use letters::LetterRules;
 pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
-pub(crate) use values::{TextForm, is_row, key_type, scalar_type};
+pub(crate) use values::{TextComparison, is_row, key_type, scalar_type};
 
 use crate::oids::OWN_FUNCTIONS;
 pub use crate::parse::collate::names_locale;
@@ -97,7 +97,7 @@ impl Collation {
     /// the collator lacks.
     pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
         let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
-        Ok(Collation { oid, collator, is_ascii: definition.is_ascii(), ..Collation::default() })
+        Ok(Collation { oid, collator, is_ascii: definition.has_ascii_ctype(), ..Collation::default() })
     }
 
     /// Returns false if texts with different bytes may be equal.
@@ -108,8 +108,8 @@ impl Collation {
 
 impl Collator {
     /// Builds a call of one of FlareDB's functions that take a collator as their last argument.
-    pub(crate) fn call(self, function: u32, mut args: Vec<Expr>, result_type: u32) -> Expr {
-        args.push(self.argument());
+    pub(crate) fn make_call(self, function: u32, mut args: Vec<Expr>, result_type: u32) -> Expr {
+        args.push(self.to_argument());
         let call = Func { oid: OWN_FUNCTIONS + function, args, form: FuncForm::Call, variadic: false, retset: false };
         Expr::new(ExprKind::Func(call), result_type)
     }
@@ -117,12 +117,12 @@ impl Collator {
     /// Builds the expression that replaces each text in the value of `operand` with its [`Collator::key`].
     pub fn key_of(self, operand: Expr) -> Expr {
         let result_type = key_type(operand.ty);
-        self.call(KEY_FUNCTION, vec![operand], result_type)
+        self.make_call(KEY_FUNCTION, vec![operand], result_type)
     }
 
     /// If `expr` was built by [`Collator::key_of`], returns the operand and the collator.
     pub fn of_key(expr: &Expr) -> Option<(&Expr, Collator)> {
-        Self::of_call(expr, KEY_FUNCTION)
+        Self::from_call(expr, KEY_FUNCTION)
     }
 
     /// If `call` tests the order of two keys of plain texts under a deterministic collation, returns the texts, their
@@ -148,22 +148,22 @@ impl Collator {
 
     /// If `expr` is the argument of a collated `min` or `max`, returns the argument as written and the collator.
     pub fn of_prefixed(expr: &Expr) -> Option<(&Expr, Collator)> {
-        Self::of_call(expr, PREFIX_FUNCTION)
+        Self::from_call(expr, PREFIX_FUNCTION)
     }
 
-    fn of_call(expr: &Expr, function: u32) -> Option<(&Expr, Collator)> {
+    fn from_call(expr: &Expr, function: u32) -> Option<(&Expr, Collator)> {
         let ExprKind::Func(call) = &expr.kind else { return None };
         let ([operand, id], true) = (&call.args[..], call.oid == OWN_FUNCTIONS + function) else { return None };
-        Some((operand, Collator::of_argument(id.as_const()?)?))
+        Some((operand, Collator::from_argument(id.as_const()?)?))
     }
 
     /// Builds the argument by which a call names this collator.
-    pub(crate) fn argument(self) -> Expr {
+    pub(crate) fn to_argument(self) -> Expr {
         Expr::new(ExprKind::Const(Value::Int8(self.id().into())), oid::INT8)
     }
 
-    /// Returns the collator that the value of a [`Collator::argument`] names.
-    pub(crate) fn of_argument(id: &Value) -> Option<Collator> {
+    /// Returns the collator that the value of a [`Collator::to_argument`] names.
+    pub(crate) fn from_argument(id: &Value) -> Option<Collator> {
         let Value::Int8(id) = id else { return None };
         Collator::by_id(u32::try_from(*id).ok()?)
     }

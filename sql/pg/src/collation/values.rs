@@ -7,7 +7,7 @@ use super::Collator;
 
 /// How a [`Value::Text`] of some type is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TextForm {
+pub(crate) enum TextComparison {
     Plain,
     /// `character`: trailing blanks do not count.
     Padded,
@@ -17,59 +17,63 @@ pub(crate) enum TextForm {
     Jsonb,
 }
 
-impl TextForm {
+impl TextComparison {
     /// Returns the form of the texts in a built-in type, or in a domain or an array over one.
-    pub(crate) fn of(type_oid: u32) -> Self {
+    pub(crate) fn for_type(type_oid: u32) -> Self {
         match scalar_type(type_oid) {
-            oid::BPCHAR => TextForm::Padded,
-            oid::JSONB => TextForm::Jsonb,
-            _ => TextForm::Plain,
+            oid::BPCHAR => TextComparison::Padded,
+            oid::JSONB => TextComparison::Jsonb,
+            _ => TextComparison::Plain,
         }
     }
 }
 
 /// Computes the replacement of a text from its collator and its form.
-type TextMapping<'a> = &'a dyn Fn(Collator, &str, TextForm) -> Value;
+type TextMapping<'a> = &'a dyn Fn(Collator, &str, TextComparison) -> Value;
 
 impl Collator {
     /// Replaces each text within a value with its [`Collator::key`]. The result has the type [`key_type`], and compares
     /// bytewise as the value does under the collation.
-    pub(crate) fn keyed(self, value: &Value, form: TextForm) -> Value {
+    pub(crate) fn to_sort_key_value(self, value: &Value, form: TextComparison) -> Value {
         let key = |collator: Collator, text: &str, form| match form {
-            TextForm::Jsonb => Value::Text(collator.with_prefix(text, form)),
-            TextForm::Padded => Value::Bytea(collator.key(text.trim_end_matches(' '))),
-            TextForm::Caseless => Value::Bytea(collator.key(&folded(text))),
-            TextForm::Plain => Value::Bytea(collator.key(text)),
+            TextComparison::Jsonb => Value::Text(collator.with_prefix(text, form)),
+            TextComparison::Padded => Value::Bytea(collator.key(text.trim_end_matches(' '))),
+            TextComparison::Caseless => Value::Bytea(collator.key(&fold_case(text))),
+            TextComparison::Plain => Value::Bytea(collator.key(text)),
         };
-        self.changed(value, form, &key, key_type)
+        self.map_collated_texts(value, form, &key, key_type)
     }
 
     /// Puts the sort key in hexadecimal digits and a blank before each text within a value. The results keep their
-    /// type, and their bytes have the order of the collation. [`Collator::unprefixed`] restores the value.
-    pub(crate) fn prefixed(self, value: &Value, form: TextForm) -> Value {
-        self.changed(value, form, &|collator, text, form| Value::Text(collator.with_prefix(text, form)), |type_oid| {
-            type_oid
-        })
+    /// type, and their bytes have the order of the collation. [`Collator::strip_key_prefixes`] restores the value.
+    pub(crate) fn add_key_prefixes(self, value: &Value, form: TextComparison) -> Value {
+        self.map_collated_texts(
+            value,
+            form,
+            &|collator, text, form| Value::Text(collator.with_prefix(text, form)),
+            |type_oid| type_oid,
+        )
     }
 
-    /// Undoes [`Collator::prefixed`].
-    pub(crate) fn unprefixed(self, value: &Value, form: TextForm) -> Value {
+    /// Undoes [`Collator::add_key_prefixes`].
+    pub(crate) fn strip_key_prefixes(self, value: &Value, form: TextComparison) -> Value {
         let rest = |text: &str| text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned();
         let change = |_: Collator, text: &str, form| match form {
-            TextForm::Jsonb => Value::Text(with_strings(text, |literal| format!("\"{}", rest(literal)))),
+            TextComparison::Jsonb => Value::Text(map_json_strings(text, |literal| format!("\"{}", rest(literal)))),
             _ => Value::Text(rest(text)),
         };
-        self.changed(value, form, &change, |type_oid| type_oid)
+        self.map_collated_texts(value, form, &change, |type_oid| type_oid)
     }
 
-    fn with_prefix(self, text: &str, form: TextForm) -> String {
+    fn with_prefix(self, text: &str, form: TextComparison) -> String {
         let key = match form {
-            TextForm::Plain => self.sort_key(text),
-            TextForm::Padded => self.sort_key(text.trim_end_matches(' ')),
-            TextForm::Caseless => self.sort_key(&folded(text)),
-            TextForm::Jsonb => {
-                let prefixed = |literal: &str| with_hex_key(&self.sort_key(&unescaped(literal)), &literal[1..]);
-                return with_strings(text, |literal| format!("\"{}", prefixed(literal)));
+            TextComparison::Plain => self.sort_key(text),
+            TextComparison::Padded => self.sort_key(text.trim_end_matches(' ')),
+            TextComparison::Caseless => self.sort_key(&fold_case(text)),
+            TextComparison::Jsonb => {
+                let prefixed =
+                    |literal: &str| with_hex_key(&self.sort_key(&unescape_json_string(literal)), &literal[1..]);
+                return map_json_strings(text, |literal| format!("\"{}", prefixed(literal)));
             }
         };
         with_hex_key(&key, text)
@@ -77,25 +81,36 @@ impl Collator {
 
     /// Returns a value with `change` applied to each of its texts that has a collator. `changed_type` gives the new
     /// types of the fields of rows.
-    fn changed(self, value: &Value, form: TextForm, change: TextMapping<'_>, changed_type: fn(u32) -> u32) -> Value {
+    fn map_collated_texts(
+        self,
+        value: &Value,
+        form: TextComparison,
+        change: TextMapping<'_>,
+        changed_type: fn(u32) -> u32,
+    ) -> Value {
         match value {
             Value::Text(text) => change(self, text, form),
             Value::Array(array) => {
                 let mut array = array.clone();
                 for element in array.values.iter_mut().flatten() {
-                    *element = self.changed(element, form, change, changed_type);
+                    *element = self.map_collated_texts(element, form, change, changed_type);
                 }
                 Value::Array(array)
             }
             Value::Record(row) => {
                 let mut row = Record::clone(row);
                 for (at, (field_type, field)) in row.types.iter_mut().zip(&mut row.values).enumerate() {
-                    let collator = match self.fields() {
+                    let collator = match self.field_collators() {
                         Some(fields) => fields.get(at).copied().flatten(),
-                        None => Some(self).filter(|_| follows_database(*field_type)),
+                        None => Some(self).filter(|_| has_database_collation(*field_type)),
                     };
                     if let Some(collator) = collator {
-                        *field = collator.changed(field, TextForm::of(*field_type), change, changed_type);
+                        *field = collator.map_collated_texts(
+                            field,
+                            TextComparison::for_type(*field_type),
+                            change,
+                            changed_type,
+                        );
                         *field_type = changed_type(*field_type);
                     }
                 }
@@ -107,7 +122,7 @@ impl Collator {
 }
 
 /// Returns a text in lower case, as `citext` compares it.
-fn folded(text: &str) -> String {
+fn fold_case(text: &str) -> String {
     text.chars().map(|letter| letter.to_lowercase().next().unwrap_or(letter)).collect()
 }
 
@@ -122,7 +137,7 @@ fn with_hex_key(key: &[u8], text: &str) -> String {
 }
 
 /// Returns a JSON text with `change` applied to each of its string literals, quotes included.
-fn with_strings(json: &str, change: impl Fn(&str) -> String) -> String {
+fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
     let (mut changed, mut rest) = (String::with_capacity(json.len()), json);
     while let Some(start) = rest.find('"') {
         let mut is_escaped = true;
@@ -139,7 +154,7 @@ fn with_strings(json: &str, change: impl Fn(&str) -> String) -> String {
 }
 
 /// Returns the text that a string literal of JSON stands for.
-fn unescaped(literal: &str) -> String {
+fn unescape_json_string(literal: &str) -> String {
     match JsonTree::parse(literal).as_ref().map(|tree| tree.item(0)) {
         Ok(JsonItem::String(text)) => text.clone(),
         _ => literal.to_owned(),
@@ -159,12 +174,12 @@ pub(crate) fn is_row(type_oid: u32) -> bool {
 }
 
 /// Returns true if a field of this type, in a row of which nothing else is known, has the database's collation.
-fn follows_database(type_oid: u32) -> bool {
+fn has_database_collation(type_oid: u32) -> bool {
     let scalar = scalar_type(type_oid);
     matches!(scalar, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::JSONB) || is_row(scalar)
 }
 
-/// Returns the type of the results of [`Collator::keyed`] for values of the type `type_oid`.
+/// Returns the type of the results of [`Collator::to_sort_key_value`] for values of the type `type_oid`.
 pub(crate) fn key_type(type_oid: u32) -> u32 {
     let scalar = scalar_type(type_oid);
     match (scalar != types::base(type_oid), is_row(scalar)) {
@@ -184,8 +199,8 @@ mod tests {
     fn a_prefix_can_be_removed_from_each_string_of_a_document() {
         let collator = Collator::of_stored("icu:deterministic:en").unwrap();
         let document = Value::text(r#"{"": ["a b", "\\", "\"ä\" ", 1], "k": null}"#);
-        let prefixed = collator.prefixed(&document, TextForm::Jsonb);
+        let prefixed = collator.add_key_prefixes(&document, TextComparison::Jsonb);
         assert!(prefixed != document && JsonTree::parse(prefixed.as_str().unwrap()).is_ok());
-        assert_eq!(collator.unprefixed(&prefixed, TextForm::Jsonb), document);
+        assert_eq!(collator.strip_key_prefixes(&prefixed, TextComparison::Jsonb), document);
     }
 }

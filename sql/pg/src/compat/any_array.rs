@@ -25,7 +25,7 @@ const FUNCTIONS: [&str; 7] =
 const UNSUPPORTED: &str = "this use of a value of type anyarray";
 
 /// Returns the error 0A000 if `error` is rupg's for a function that is given an `anyarray`.
-pub(crate) fn refusal(error: &Error) -> Option<Error> {
+pub(crate) fn unsupported_error(error: &Error) -> Option<Error> {
     (error.message() == "argument declared anyarray is not an array but type anyarray").then(|| not_yet(UNSUPPORTED))
 }
 
@@ -35,20 +35,20 @@ pub(crate) fn wrap(type_oid: u32, array: Value) -> Value {
 }
 
 /// Returns the `anyarray` whose elements have these texts and these JSON forms.
-pub(crate) fn wrap_forms(texts: Value, documents: Value) -> Value {
+pub(crate) fn wrap_text_and_json(texts: Value, documents: Value) -> Value {
     Value::Record(Box::new(Record::new(vec![oid::TEXT_ARRAY, oid::JSON_ARRAY], vec![texts, documents])))
 }
 
-/// Returns whether a value of the type `type_oid` is or contains a result of [`wrap_forms`].
-fn has_forms(type_oid: u32, value: &Value) -> bool {
+/// Returns whether a value of the type `type_oid` is or contains a result of [`wrap_text_and_json`].
+fn has_text_and_json(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Record(row) if type_oid == oid::ANYARRAY => row.values.len() > 1,
         Value::Record(row) => {
-            row.types.iter().zip(&row.values).any(|(field_type, field)| has_forms(*field_type, field))
+            row.types.iter().zip(&row.values).any(|(field_type, field)| has_text_and_json(*field_type, field))
         }
         Value::Array(array) => {
             let mut rows = array.values.iter().flatten().take_while(|item| matches!(item, Value::Record(_)));
-            rows.any(|row| has_forms(oid::RECORD, row))
+            rows.any(|row| has_text_and_json(oid::RECORD, row))
         }
         _ => false,
     }
@@ -68,26 +68,30 @@ fn drop_texts(type_oid: u32, value: &mut Value) {
     }
 }
 
-/// Returns a value in which each result of [`wrap_forms`] holds only its JSON forms.
-pub(crate) fn for_json(type_oid: u32, value: &Value) -> Cow<'_, Value> {
+/// Returns a value in which each result of [`wrap_text_and_json`] holds only its JSON forms.
+pub(crate) fn keep_json_forms(type_oid: u32, value: &Value) -> Cow<'_, Value> {
     let mut value = Cow::Borrowed(value);
-    if has_forms(type_oid, &value) {
+    if has_text_and_json(type_oid, &value) {
         drop_texts(type_oid, value.to_mut());
     }
     value
 }
 
-/// Applies [`for_json`] to the arguments of a function, if the type of its `result` is `json` or `jsonb`.
-pub(crate) fn arguments_for<'a>(result: u32, types: &[u32], arguments: &'a [Value]) -> Cow<'a, [Value]> {
+/// Applies [`keep_json_forms`] to the arguments of a function, if the type of its `result` is `json` or `jsonb`.
+pub(crate) fn json_arguments<'a>(result: u32, types: &[u32], arguments: &'a [Value]) -> Cow<'a, [Value]> {
     let typed = || types.iter().zip(arguments);
-    if matches!(result, oid::JSON | oid::JSONB) && typed().any(|(value_type, value)| has_forms(*value_type, value)) {
-        return Cow::Owned(typed().map(|(value_type, value)| for_json(*value_type, value).into_owned()).collect());
+    if matches!(result, oid::JSON | oid::JSONB)
+        && typed().any(|(value_type, value)| has_text_and_json(*value_type, value))
+    {
+        return Cow::Owned(
+            typed().map(|(value_type, value)| keep_json_forms(*value_type, value).into_owned()).collect(),
+        );
     }
     Cow::Borrowed(arguments)
 }
 
 /// Returns the array in an `anyarray`, with its real type. Returns any other value as it is.
-pub(crate) fn unwrapped(type_oid: u32, value: &Value) -> (u32, &Value) {
+pub(crate) fn inner_array(type_oid: u32, value: &Value) -> (u32, &Value) {
     match value {
         Value::Record(row) if type_oid == oid::ANYARRAY => row.types.first().copied().zip(row.values.first()),
         _ => None,
@@ -101,16 +105,16 @@ pub(crate) fn takes_any_array(call: &FuncCall) -> bool {
 }
 
 /// Like [`cast_arguments`] for one call in the text of a definition, which the rupg library analyses by itself.
-pub(crate) fn correct(call: &FuncCall, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn add_cast_edits(call: &FuncCall, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     if takes_any_array(call)
         && let Some(Some(array)) = call.args.first()
         && scope.type_of(array) == Some(oid::ANYARRAY)
-        && let Some(name) = tokens.at(call.location)
+        && let Some(name) = tokens.token_index(call.location)
         && let Some(open) = (name..name + 2 * call.funcname.len()).find(|at| tokens.word(*at) == "(")
     {
-        edits.append(tokens, open, "(".to_owned());
+        edits.insert_after(tokens, open, "(".to_owned());
         let casts = ")::pg_catalog.text::pg_catalog.text[]";
-        edits.append(tokens, tokens.until(open + 1, &[","]) - 1, casts.to_owned());
+        edits.insert_after(tokens, tokens.scan_until(open + 1, &[","]) - 1, casts.to_owned());
     }
 }
 
@@ -118,13 +122,13 @@ pub(crate) fn correct(call: &FuncCall, scope: &NameScope<'_>, tokens: &Tokens<'_
 /// `text[]`. Returns whether that has changed the statement.
 pub(crate) fn cast_arguments(statement: &mut Node, error: &Error) -> bool {
     let mut found = false;
-    if refusal(error).as_ref().unwrap_or(error).message() == not_yet(UNSUPPORTED).message() {
+    if unsupported_error(error).as_ref().unwrap_or(error).message() == not_yet(UNSUPPORTED).message() {
         each_node(statement, &mut |node| {
             if let Node::FuncCall(call) = node
                 && takes_any_array(call)
                 && let Some(Some(array)) = call.args.first_mut()
                 && !matches!(array, Node::TypeCast(_))
-                && let Some(cast) = as_texts(array)
+                && let Some(cast) = cast_to_text_array(array)
             {
                 (*array, found) = (cast, true);
             }
@@ -134,7 +138,7 @@ pub(crate) fn cast_arguments(statement: &mut Node, error: &Error) -> bool {
 }
 
 /// Returns `array::text::text[]`.
-fn as_texts(array: &Node) -> Option<Node> {
+fn cast_to_text_array(array: &Node) -> Option<Node> {
     let template = parse("SELECT NULL::pg_catalog.text::pg_catalog.text[]").ok()?.pop()?;
     let Node::SelectStmt(mut select) = template.node else { return None };
     let Node::ResTarget(target) = select.targetList.pop()?? else { return None };

@@ -14,12 +14,12 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Record, Value, oid};
 
-use super::column_definitions::{self, Field};
+use super::column_definitions::{self, ResultColumn};
 use crate::parse::plpgsql::is_output;
 
 /// Resolves the argument types for a call of a polymorphic function with parameter defaults, which the rupg library
 /// leaves untyped. Returns the resolved types, and `values` cast to them. Returns `None` for any other function.
-pub(crate) fn arguments(
+pub(crate) fn resolve_argument_types(
     function: &Function,
     actual_types: &[u32],
     values: &[Value],
@@ -43,7 +43,7 @@ pub(crate) fn arguments(
             _ if *to == oid::RECORD || types::is_polymorphic(*to) => *to = from,
             Value::Text(text) if from == oid::UNKNOWN => *value = session.input(*to, text, -1)?,
             _ if from == *to || value.is_null() => {}
-            _ => cast([value], from, *to, -1, session)?,
+            _ => cast_values([value], from, *to, -1, session)?,
         }
     }
     resolved.extend(added);
@@ -52,7 +52,7 @@ pub(crate) fn arguments(
 
 /// Returns the types of all parameters (`pg_proc.proallargtypes`), with polymorphic output parameters resolved for
 /// arguments of the types `inputs`.
-pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
+pub(crate) fn resolve_parameter_types(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
     let inputs = inputs.get(..function.argtypes.len()).unwrap_or(inputs);
     let resolved = |(argument_type, mode): (&u32, &u8)| match types::is_polymorphic(*argument_type) && is_output(*mode)
     {
@@ -63,18 +63,23 @@ pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>
 }
 
 /// The fields of a function's rows, from its composite result type or its output parameters.
-fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &dyn Env) -> Result<Option<Vec<Field>>> {
+fn declared_fields(
+    function: &Function,
+    (inputs, result): (&[u32], u32),
+    env: &dyn Env,
+) -> Result<Option<Vec<ResultColumn>>> {
     if result != oid::RECORD {
         let fields = types::is_complex(result).then(|| rupg_analyze::row_type_fields(env, result)).flatten();
-        return Ok(
-            fields.map(|all| all.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect())
-        );
+        return Ok(fields
+            .map(|all| all.into_iter().map(|(name, oid, type_mod)| ResultColumn { name, oid, type_mod }).collect()));
     }
-    let outputs =
-        parameters(function, inputs)?.into_iter().enumerate().filter(|(at, _)| is_output(function.argmodes[*at]));
+    let outputs = resolve_parameter_types(function, inputs)?
+        .into_iter()
+        .enumerate()
+        .filter(|(at, _)| is_output(function.argmodes[*at]));
     let fields = Vec::from_iter(outputs.enumerate().map(|(number, (at, oid))| {
         let name = function.argnames.get(at).filter(|name| !name.is_empty()).cloned();
-        Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid, type_mod: -1 }
+        ResultColumn { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid, type_mod: -1 }
     }));
     Ok((fields.len() > 1 || function.kind == b'p').then_some(fields))
 }
@@ -85,7 +90,7 @@ pub(crate) fn check_whole_rows(
     values: &[Value],
     function: &Function,
     call: (&[u32], u32),
-    list: Option<&[Field]>,
+    list: Option<&[ResultColumn]>,
     env: &dyn Env,
 ) -> Result<()> {
     if call.1 != oid::RECORD {
@@ -93,7 +98,8 @@ pub(crate) fn check_whole_rows(
     }
     let declared = declared_fields(function, call, env)?;
     let Some(fields) = declared.as_deref().or(list) else { return Ok(()) };
-    let fields = Vec::from_iter(fields.iter().map(|field| Field { oid: types::base(field.oid), ..field.clone() }));
+    let fields =
+        Vec::from_iter(fields.iter().map(|field| ResultColumn { oid: types::base(field.oid), ..field.clone() }));
     values.iter().try_for_each(|value| match value {
         Value::Record(row) => {
             column_definitions::check(&Vec::from_iter(row.types.iter().copied().map(types::base)), &fields)
@@ -108,7 +114,7 @@ pub(crate) fn coerce_results(
     values: &mut [Value],
     function: &Function,
     call: (&[u32], u32),
-    list: Option<Vec<Field>>,
+    list: Option<Vec<ResultColumn>>,
     session: &(impl Env + Session),
 ) -> Result<()> {
     // If the function is not set-returning and its column definition list has only one column, the rupg library expects
@@ -127,7 +133,7 @@ pub(crate) fn coerce_results(
         for (at, (from, field)) in returned.into_iter().zip(&fields).enumerate() {
             if field.oid != oid::RECORD && (from != field.oid || field.type_mod >= 0) {
                 let column = alike.iter_mut().filter_map(|row| row.values.get_mut(at));
-                cast(column, from, field.oid, field.type_mod, session)?;
+                cast_values(column, from, field.oid, field.type_mod, session)?;
                 alike.iter_mut().for_each(|row| row.types[at] = field.oid);
             }
         }
@@ -139,7 +145,7 @@ pub(crate) fn coerce_results(
     Ok(())
 }
 
-fn cast<'v>(
+fn cast_values<'v>(
     values: impl IntoIterator<Item = &'v mut Value>,
     from: u32,
     to: u32,
@@ -154,9 +160,10 @@ fn cast<'v>(
     Ok(())
 }
 
-fn check_castable(returned: &[u32], fields: &[Field]) -> Result<()> {
-    let has_no_cast =
-        |(actual, field): (&u32, &Field)| !rupg_analyze::can_coerce(&[*actual], &[field.oid], Context::Assignment);
+fn check_castable(returned: &[u32], fields: &[ResultColumn]) -> Result<()> {
+    let has_no_cast = |(actual, field): (&u32, &ResultColumn)| {
+        !rupg_analyze::can_coerce(&[*actual], &[field.oid], Context::Assignment)
+    };
     let detail = if returned.len() != fields.len() {
         format!("Final statement returns too {} columns.", if returned.len() < fields.len() { "few" } else { "many" })
     } else if let Some(at) = returned.iter().zip(fields).position(has_no_cast) {

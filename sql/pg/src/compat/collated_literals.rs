@@ -17,7 +17,7 @@ use crate::{
     extensions::base_type,
     parse::{
         collate::{LiteralType, LiteralTypes},
-        parsed::qualified,
+        parsed::qualified_name,
         walk::{each_node, visit},
     },
 };
@@ -26,7 +26,9 @@ use crate::{
 fn literal_location(expr: &Expr) -> Option<usize> {
     match &expr.kind {
         ExprKind::Const(_) | ExprKind::Param(_) => expr.location,
-        ExprKind::CoerceToDomain(inner, _) | ExprKind::Relabel(inner, _) if base_type::within(expr.ty).is_some() => {
+        ExprKind::CoerceToDomain(inner, _) | ExprKind::Relabel(inner, _)
+            if base_type::find_through_arrays(expr.ty).is_some() =>
+        {
             literal_location(inner)
         }
         _ => None,
@@ -34,7 +36,7 @@ fn literal_location(expr: &Expr) -> Option<usize> {
 }
 
 /// Returns the type of each literal and parameter of a query, by its location.
-fn literals(query: &Query) -> BTreeMap<usize, u32> {
+fn types_by_location(query: &Query) -> BTreeMap<usize, u32> {
     let mut found = BTreeMap::new();
     visit(query, &mut |query| {
         for expr in query.exprs() {
@@ -50,20 +52,20 @@ fn literals(query: &Query) -> BTreeMap<usize, u32> {
 /// Returns what to do for a literal of this type; `None` if it is a `text` anyway.
 fn literal_type(type_oid: u32, env: &dyn Env) -> Option<LiteralType> {
     let row = types::row(type_oid).filter(|_| !matches!(type_oid, oid::TEXT | oid::UNKNOWN))?;
-    if !types::collatable(type_oid) || base_type::within(type_oid).is_some_and(|(_, base)| !base.is_text) {
+    if !types::collatable(type_oid) || base_type::find_through_arrays(type_oid).is_some_and(|(_, base)| !base.is_text) {
         return Some(LiteralType::NotCollatable);
     }
     let catalog = env.catalog().filter(|_| type_oid >= rupg_catalog::FIRST_NORMAL_OID);
     let Some((catalog, type_row)) = catalog.and_then(|catalog| Some((catalog, catalog.type_by_oid(type_oid)?))) else {
-        return Some(LiteralType::Collatable(qualified("pg_catalog", row.name)));
+        return Some(LiteralType::Collatable(qualified_name("pg_catalog", row.name)));
     };
     let schema = catalog.schema(type_row.namespace).map_or("public", |schema| &schema.name);
-    Some(LiteralType::Collatable(qualified(schema, &type_row.name)))
+    Some(LiteralType::Collatable(qualified_name(schema, &type_row.name)))
 }
 
 /// Finds the types of the untyped operands of the COLLATE clauses in a query or a write. The result is empty if the
 /// trial analysis fails.
-pub(crate) fn types_in(statement: &Node, scope: &NameScope<'_>) -> LiteralTypes {
+pub(crate) fn collate_operand_types(statement: &Node, scope: &NameScope<'_>) -> LiteralTypes {
     let is_open = |number: i32| {
         let declared = usize::try_from(number - 1).ok().and_then(|at| scope.parameters.get(at));
         declared.is_none_or(|type_oid| matches!(*type_oid, 0 | oid::UNKNOWN))
@@ -88,7 +90,7 @@ pub(crate) fn types_in(statement: &Node, scope: &NameScope<'_>) -> LiteralTypes 
     let query = if clauses.is_empty() { None } else { scope.analyze_statement(&trial, true) };
     let Some(mut query) = query else { return LiteralTypes::new() };
     scope.env.catalog().into_iter().for_each(|catalog| base_type::retype(&mut query, catalog, Some(scope.parameters)));
-    let literals = literals(&query);
+    let literals = types_by_location(&query);
     let typed = |(clause, operand): (i32, i32)| {
         Some((clause, literal_type(*literals.get(&usize::try_from(operand).ok()?)?, scope.env)?))
     };

@@ -12,7 +12,7 @@ use crate::extensions::base_type;
 
 /// A column of a function's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Field {
+pub(crate) struct ResultColumn {
     pub name: String,
     pub oid: u32,
     pub type_mod: i32,
@@ -45,12 +45,12 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
 }
 
 /// Returns the column definition list that [`attach`] has added to the arguments of a call.
-pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> {
+pub(crate) fn from_call(function: u32, arguments: &[Value]) -> Option<Vec<ResultColumn>> {
     let (Value::Record(list), declared) = arguments.split_last()? else { return None };
     builtin::proc_by_oid(function).filter(|row| row.argtypes.len() <= declared.len())?;
     let field = |(name, kind): (&[String], &[Value])| match (name, kind) {
         ([name, _], [Value::Oid(oid), Value::Int4(type_mod)]) => {
-            Some(Field { name: name.clone(), oid: *oid, type_mod: *type_mod })
+            Some(ResultColumn { name: name.clone(), oid: *oid, type_mod: *type_mod })
         }
         _ => None,
     };
@@ -59,8 +59,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> 
 
 /// Returns the position of the first field whose `returned` type differs from the `expected` one. `citext` and `text`
 /// count as equal, because the rupg library types some `citext` expressions as `text`.
-pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
-    let plain = |type_oid: u32| match base_type::within(type_oid) {
+pub(crate) fn first_mismatch(returned: &[u32], expected: &[ResultColumn]) -> Option<usize> {
+    let plain = |type_oid: u32| match base_type::find_through_arrays(type_oid) {
         Some((_, base)) if base.is_text && types::element(type_oid) == 0 => oid::TEXT,
         Some((_, base)) if base.is_text => oid::TEXT_ARRAY,
         _ => type_oid,
@@ -70,12 +70,12 @@ pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
 
 /// Checks a row that a function returned against the call's column definition `list`. `returned` holds the row's field
 /// types. Fails with 42804 on a mismatch.
-pub(crate) fn check(returned: &[u32], list: &[Field]) -> Result<()> {
-    let fits = |(actual, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*actual, field.oid);
+pub(crate) fn check(returned: &[u32], list: &[ResultColumn]) -> Result<()> {
+    let fits = |(actual, field): (&u32, &ResultColumn)| rupg_analyze::is_binary_coercible(*actual, field.oid);
     let detail = if returned.len() != list.len() {
         let plural = if returned.len() == 1 { "" } else { "s" };
         format!("Returned row contains {} attribute{plural}, but query expects {}.", returned.len(), list.len())
-    } else if let Some(at) = mismatch(returned, list).filter(|_| !returned.iter().zip(list).all(fits)) {
+    } else if let Some(at) = first_mismatch(returned, list).filter(|_| !returned.iter().zip(list).all(fits)) {
         let [actual, expected] = [returned[at], list[at].oid].map(types::name);
         format!("Returned type {actual} at ordinal position {}, but query expects {expected}.", at + 1)
     } else {

@@ -14,7 +14,12 @@ use super::source::scope::NameScope;
 use crate::parse::tokens::{Edits, Tokens};
 
 /// Rewrites `alias` or `alias.*` to `alias.column` where it refers to a scalar function's value.
-pub(crate) fn correct(reference: &mut ColumnRef, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn rewrite_alias_reference(
+    reference: &mut ColumnRef,
+    scope: &NameScope<'_>,
+    tokens: &Tokens<'_>,
+    edits: &mut Edits,
+) {
     let (name, length) = match &reference.fields[..] {
         [Some(Node::String(name))] => (name, 1),
         [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),
@@ -23,7 +28,7 @@ pub(crate) fn correct(reference: &mut ColumnRef, scope: &NameScope<'_>, tokens: 
     // If the bare name is also a column of this or an enclosing query, it means that column, so leave it alone.
     if let Some(column) = scope.relation(name).and_then(|item| scope.scalar_column(item))
         && (length > 1 || (column != **name && !scope.has_column(name)))
-        && let Some(at) = tokens.at(reference.location)
+        && let Some(at) = tokens.token_index(reference.location)
     {
         let qualified = format!("{}.{} ", tokens.word(at), rupg_func::quote_identifier(&column));
         edits.replace(tokens.span(at..at + length), qualified);

@@ -12,16 +12,16 @@ use crate::{extensions::object_names, parse::input_values, relations::regclass};
 /// The `pg_proc.oid` of each function, and its kernel.
 const KERNELS: &[(u32, Kernel)] = &[
     (1079, text_to_regclass::<1079>),
-    (1349, type_names::<1349>),
+    (1349, oidvectortypes::<1349>),
     (1728, modulo::<1728>),
     (1729, modulo::<1729>),
     (1778, parse_by_template::<1778>),
     (1780, parse_by_template::<1780>),
     (3200, json_build_object::<3200>),
-    (3528, committed_labels::<3528>),
-    (3529, committed_labels::<3529>),
-    (3530, committed_labels::<3530>),
-    (3531, committed_labels::<3531>),
+    (3528, call_enum_function::<3528>),
+    (3529, call_enum_function::<3529>),
+    (3530, call_enum_function::<3530>),
+    (3531, call_enum_function::<3531>),
     (3476, find_object),
     (3479, find_object),
     (3492, find_object),
@@ -34,13 +34,13 @@ const KERNELS: &[(u32, Kernel)] = &[
 ];
 
 /// Returns the kernel of a built-in function, or `None` if it has no native code.
-pub(crate) fn of(function: u32) -> Option<Kernel> {
+pub(crate) fn for_function(function: u32) -> Option<Kernel> {
     let own_kernel = KERNELS.iter().find(|(oid, _)| *oid == function);
     own_kernel.map(|(_, kernel)| *kernel).or_else(|| rupg_func::kernel(function))
 }
 
 /// Calls the rupg library's implementation of one of [`KERNELS`].
-fn original(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn call_original(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     static ORIGINALS: LazyLock<BTreeMap<u32, Kernel>> =
         LazyLock::new(|| KERNELS.iter().filter_map(|(oid, _)| Some((*oid, rupg_func::kernel(*oid)?))).collect());
     ORIGINALS.get(&function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?(
@@ -57,14 +57,15 @@ fn modulo<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     {
         return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
     }
-    original(OID, call, arguments)
+    call_original(OID, call, arguments)
 }
 
 /// `to_timestamp` and `to_date` fail with 0A000 at the patterns `TZ` and `OF`, unless the input has ended before.
 fn parse_by_template<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [input, Value::Text(template)] = arguments else { return original(OID, call, arguments) };
-    let Some(at) = zone_pattern(template) else { return original(OID, call, arguments) };
-    let parse = |last: &str| original(OID, call, &[input.clone(), Value::Text(format!("{}{last}", &template[..at]))]);
+    let [input, Value::Text(template)] = arguments else { return call_original(OID, call, arguments) };
+    let Some(at) = find_zone_pattern(template) else { return call_original(OID, call, arguments) };
+    let parse =
+        |last: &str| call_original(OID, call, &[input.clone(), Value::Text(format!("{}{last}", &template[..at]))]);
     parse("")?;
     // A pattern that no time zone matches fails exactly if some input is left.
     parse("A.D.").map_err(|_| {
@@ -74,7 +75,7 @@ fn parse_by_template<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Re
 }
 
 /// Returns the byte offset of the first `TZ` or `OF` in a template, outside of quoted text.
-fn zone_pattern(template: &str) -> Option<usize> {
+fn find_zone_pattern(template: &str) -> Option<usize> {
     let (mut at, mut is_quoted) = (0, false);
     loop {
         at += match template.as_bytes().get(at..)? {
@@ -92,7 +93,7 @@ fn zone_pattern(template: &str) -> Option<usize> {
 
 /// `json_build_object` names the argument that is a NULL key.
 fn json_build_object<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    original(OID, call, arguments).map_err(|error| {
+    call_original(OID, call, arguments).map_err(|error| {
         let pair = match arguments {
             [Value::Array(all)] if call.variadic => all.values.iter().step_by(2).position(Option::is_none),
             all => all.iter().step_by(2).position(Value::is_null),
@@ -108,25 +109,25 @@ fn json_build_object<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Re
 }
 
 /// `enum_first`, `enum_last` and `enum_range` fail with 55P04 rather than return a label that is not committed.
-fn committed_labels<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let labels = original(OID, call, arguments)?;
+fn call_enum_function<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let labels = call_original(OID, call, arguments)?;
     input_values::check(call.ret, &labels).map(|()| labels)
 }
 
 /// The cast from `text` to `regclass` also finds the system views.
 fn text_to_regclass<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [Value::Text(name)] = arguments else { return original(OID, call, arguments) };
-    object_names::input(oid::REGCLASS, name, original(OID, call, arguments), call.session)
+    let [Value::Text(name)] = arguments else { return call_original(OID, call, arguments) };
+    object_names::input(oid::REGCLASS, name, call_original(OID, call, arguments), call.session)
 }
 
 /// `oidvectortypes` also names the row types of the relations that the statement does not read.
-fn type_names<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [Value::Array(types)] = arguments else { return original(OID, call, arguments) };
+fn oidvectortypes<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Array(types)] = arguments else { return call_original(OID, call, arguments) };
     let name = |type_value: &Option<Value>| {
         let row_type =
             type_value.as_ref().and_then(|type_value| regclass::row_type_name(type_value.as_oid()?, call.session));
         let alone = [Value::Array(Box::new(Array::vector(vec![type_value.clone()])))];
-        row_type.map_or_else(|| Ok(original(OID, call, &alone)?.as_str().unwrap_or_default().to_owned()), Ok)
+        row_type.map_or_else(|| Ok(call_original(OID, call, &alone)?.as_str().unwrap_or_default().to_owned()), Ok)
     };
     Ok(Value::Text(types.values.iter().map(name).collect::<Result<Vec<_>>>()?.join(", ")))
 }

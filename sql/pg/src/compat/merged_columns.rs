@@ -12,7 +12,7 @@ pub(crate) fn make_unique(query: &mut Query) {
     visit_mut(query, &mut |query| {
         if query.from.iter().any(has_computed_column) {
             let mut taken = BTreeSet::new();
-            query.from.iter_mut().for_each(|item| number(item, BTreeMap::new(), &mut taken));
+            query.from.iter_mut().for_each(|item| add_numeric_suffixes(item, BTreeMap::new(), &mut taken));
         }
     });
 }
@@ -52,7 +52,7 @@ fn has_computed_column(item: &FromItem) -> bool {
 
 /// Makes the names of the USING columns in the join `item` unique, by adding a numeric suffix to each name that is
 /// already in `taken_names`. `outer` maps old to new names for the enclosing joins.
-fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken_names: &mut BTreeSet<String>) {
+fn add_numeric_suffixes(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken_names: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {
         return;
@@ -63,6 +63,6 @@ fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken_names:
         let free = || names.find(|new| taken_names.insert(new.clone())).unwrap_or_default();
         name.clone_from(outer.entry(old.clone()).or_insert_with(free));
     }
-    number(&mut join.left, outer.clone(), taken_names);
-    number(&mut join.right, outer, taken_names);
+    add_numeric_suffixes(&mut join.left, outer.clone(), taken_names);
+    add_numeric_suffixes(&mut join.right, outer, taken_names);
 }

@@ -15,7 +15,7 @@ use rupg_types::{Range, Value};
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// Returns the types of a type's parts: the fields of a row, the elements of an array, or the bounds of a range.
-pub(crate) fn parts(type_oid: u32, catalog: &Catalog) -> Vec<u32> {
+pub(crate) fn part_types(type_oid: u32, catalog: &Catalog) -> Vec<u32> {
     let base_oid = rupg_func::base_type(type_oid);
     let Some(row) = builtin::type_by_oid(base_oid).filter(|_| base_oid >= FIRST_NORMAL_OID) else { return Vec::new() };
     match catalog.relation(row.relid) {
@@ -35,14 +35,14 @@ pub(crate) fn has_constraints(type_oid: u32, catalog: &Catalog) -> bool {
 
 fn has_constrained_part(type_oid: u32, catalog: &Catalog) -> bool {
     type_oid >= FIRST_NORMAL_OID
-        && parts(type_oid, catalog)
+        && part_types(type_oid, catalog)
             .into_iter()
             .any(|part| has_constraints(part, catalog) || has_constrained_part(part, catalog))
 }
 
 /// Checks a value of type `type_oid` and all its fields, elements and bounds against their domains' constraints.
 /// Returns the error (23502 or 23514) for the first violation.
-pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
+pub(crate) fn find_violation(type_oid: u32, value: &Value, session: &dyn Session) -> Result<Option<Error>> {
     if type_oid < FIRST_NORMAL_OID {
         return rupg_exec::input_failure(type_oid, value, session);
     }
@@ -53,9 +53,9 @@ pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> 
         Value::Multirange(ranges) => ranges.iter().flat_map(bounds).collect(),
         _ => Vec::new(),
     };
-    let types = session.catalog().map(|catalog| parts(type_oid, catalog)).unwrap_or_default();
+    let types = session.catalog().map(|catalog| part_types(type_oid, catalog)).unwrap_or_default();
     for (part, value) in types.iter().cycle().zip(values) {
-        if let Some(error) = violation(*part, value, session)? {
+        if let Some(error) = find_violation(*part, value, session)? {
             return Ok(Some(error));
         }
     }
@@ -70,11 +70,11 @@ pub(crate) fn violation(type_oid: u32, value: &Value, session: &dyn Session) -> 
 pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
     results
         .filter(|(result_type, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*result_type, catalog)))
-        .try_for_each(|(result_type, value)| violation(result_type, value, session)?.map_or(Ok(()), Err))
+        .try_for_each(|(result_type, value)| find_violation(result_type, value, session)?.map_or(Ok(()), Err))
 }
 
 /// Checks the domains nested in a literal, during analysis. A constraint that calls a user-defined function cannot run
-/// yet. It is checked at execution instead, by the call that [`put_in`] adds.
+/// yet. It is checked at execution instead, by the call that [`add_checks`] adds.
 pub(crate) fn check_literal(type_oid: u32, value: &Value, session: &dyn Session) -> Result<()> {
     match check_results(std::iter::once((type_oid, value)), session) {
         Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(()),
@@ -89,22 +89,24 @@ fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
 /// Implements [`CHECK_FUNCTION`]: checks the domains nested in its argument, and returns the argument.
 pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [value] = arguments else { return Err(crate::parse::parsed::not_yet("the function record_in")) };
-    violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
+    find_violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
 }
 
 /// Adds run-time constraint checks for rows, arrays and ranges that contain a domain. A check is added to each such
 /// literal and cast from text, and to each such parameter of a data-modifying statement.
-pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
+pub(crate) fn add_checks(query: &mut Query, catalog: &Catalog) {
     let writes = query.write.is_some();
-    query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog, writes));
+    query.each_expr_mut(0, &mut |expr, _| wrap_in_checks(expr, catalog, writes));
 }
 
-fn wrap(expr: &mut Expr, catalog: &Catalog, writes: bool) {
+fn wrap_in_checks(expr: &mut Expr, catalog: &Catalog, writes: bool) {
     expr.each_mut(0, &mut |expr, _| {
         match &mut expr.kind {
             ExprKind::Func(call) => return call.oid == CHECK_FUNCTION,
             ExprKind::Const(value) if !value.is_null() && has_constrained_part(expr.ty, catalog) => {}
-            ExprKind::CoerceViaIo(text, _) if has_constrained_part(expr.ty, catalog) => wrap(text, catalog, writes),
+            ExprKind::CoerceViaIo(text, _) if has_constrained_part(expr.ty, catalog) => {
+                wrap_in_checks(text, catalog, writes)
+            }
             ExprKind::Param(_) if writes && has_constrained_part(expr.ty, catalog) => {}
             _ => return false,
         }

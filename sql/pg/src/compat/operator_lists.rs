@@ -8,7 +8,7 @@ use crate::oids::object_of;
 
 /// Returns a serialized expression, or list of expressions, in a form that the rupg library can print. The result is
 /// good for nothing else.
-pub(crate) fn printable(stored: &str) -> Result<String> {
+pub(crate) fn to_printable(stored: &str) -> Result<String> {
     let with_calls = |mut expr: Expr| {
         expr.each_mut(0, &mut |part, _| {
             if let ExprKind::ScalarArrayOp { func, args, .. } = &mut part.kind

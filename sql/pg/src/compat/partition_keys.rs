@@ -23,7 +23,7 @@ pub(crate) fn hash_of_row(key: impl Iterator<Item = (u32, Value)>) -> Result<u64
         let hashed = match value {
             Value::Null => continue,
             Value::Record(pair) if key_type == oid::RECORD => match &pair.values[..] {
-                [value, hash] if !value.is_null() => computed_hash(hash)?,
+                [value, hash] if !value.is_null() => hash_from_result(hash)?,
                 _ => continue,
             },
             value => hash_of_value(key_type, value)?,
@@ -40,7 +40,7 @@ pub(crate) fn hash_of_value(type_oid: u32, mut value: Value) -> Result<u64> {
 }
 
 /// Converts the result of a user's hash function. Fails with XX000 for NULL, as PostgreSQL does.
-pub(crate) fn computed_hash(result: &Value) -> Result<u64> {
+pub(crate) fn hash_from_result(result: &Value) -> Result<u64> {
     result.as_i64().map(i64::cast_unsigned).ok_or_else(|| Error::internal("a hash function returned NULL"))
 }
 

@@ -7,7 +7,7 @@ use rupg_sql::nodes::Node;
 use crate::parse::walk::each_node;
 
 /// If `error` is that internal error, returns PostgreSQL's error 42P19 for `statement`.
-pub(crate) fn error(statement: &Node, error: &Error) -> Option<Error> {
+pub(crate) fn translate_error(statement: &Node, error: &Error) -> Option<Error> {
     if error.message() != "a reference to a query of WITH with no columns" {
         return None;
     }

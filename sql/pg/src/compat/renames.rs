@@ -23,7 +23,7 @@ pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
 
 impl DetachedDependencies {
     /// Puts back the dependencies of rules and functions that were removed from the catalog for a rename.
-    pub(crate) fn attach(self, catalog: &mut Catalog) -> Result<()> {
+    pub(crate) fn restore(self, catalog: &mut Catalog) -> Result<()> {
         for (user, used) in self.0 {
             if let Some(rule) = catalog.rule(user.oid).cloned() {
                 let Rule { name, relation, event, instead, qualified, text, path, .. } = rule;

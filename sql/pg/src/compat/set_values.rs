@@ -12,23 +12,23 @@ use rupg_sql::nodes::{InsertStmt, List, Node};
 
 use super::{rows::row_expansion, source::scope::strings};
 use crate::parse::{
-    in_lists::children,
+    in_lists::push_children,
     tokens::{Edits, Tokens},
 };
 
 /// Returns true if the INSERT has a single VALUES row, and that row calls any function. This is a quick test for
 /// whether the row might call a set-returning function.
 pub(crate) fn has_call(insert: &mut InsertStmt) -> bool {
-    only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls(item, |_| true)))
+    only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls_function(item, |_| true)))
 }
 
 /// Rewrites `INSERT … VALUES (…)` to `INSERT … SELECT …` if the row may call a set-returning function, which the rupg
 /// library rejects in VALUES.
-pub(crate) fn correct(insert: &mut InsertStmt, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn rewrite_values_as_select(insert: &mut InsertStmt, tokens: &Tokens<'_>, edits: &mut Edits) {
     let may_return_set =
-        |item: &mut Node| calls(item, |name| builtin::procs_named(name).any(|function| function.retset));
+        |item: &mut Node| calls_function(item, |name| builtin::procs_named(name).any(|function| function.retset));
     if let Some(row) = only_row(insert)
-        && let Some((keyword, _)) = row_expansion::locate(std::slice::from_mut(row), may_return_set, tokens)
+        && let Some((keyword, _)) = row_expansion::find_values_list(std::slice::from_mut(row), may_return_set, tokens)
     {
         row_expansion::write_as_select(keyword, tokens, edits);
     }
@@ -41,13 +41,13 @@ fn only_row(insert: &mut InsertStmt) -> Option<&mut List> {
 }
 
 /// Returns true if the expression, excluding its subqueries, calls a function whose name `is_wanted` accepts.
-fn calls(expression: &mut Node, is_wanted: fn(&str) -> bool) -> bool {
+fn calls_function(expression: &mut Node, is_wanted: fn(&str) -> bool) -> bool {
     let mut open = vec![expression];
     while let Some(node) = open.pop() {
         match &*node {
             Node::FuncCall(call) if strings(&call.funcname).last().is_some_and(is_wanted) => return true,
             Node::SelectStmt(_) => {}
-            _ => children(node, &mut open),
+            _ => push_children(node, &mut open),
         }
     }
     false

@@ -30,10 +30,10 @@ pub(crate) fn base_type(cast: &TypeCast) -> Option<&'static str> {
 }
 
 /// Rewrites a cast to such a domain.
-pub(crate) fn correct(cast: &mut TypeCast, tokens: &Tokens<'_>, edits: &mut Edits) {
+pub(crate) fn rewrite_domain_cast(cast: &mut TypeCast, tokens: &Tokens<'_>, edits: &mut Edits) {
     if let Some(base) = base_type(cast)
         && let Some(name) = &mut cast.typeName
-        && let Some(at) = tokens.at(name.location)
+        && let Some(at) = tokens.token_index(name.location)
     {
         edits.replace(tokens.span(at..at + 3), base.to_owned());
         // The caller sees by the changed name that a result column needs an alias.

@@ -11,7 +11,7 @@ use crate::{oids::PUBLIC, parse::walk::each_node};
 
 /// Qualifies each call that could resolve to the temporary schema of `path`. It gets the first other schema that has a
 /// function of its name, or else `pg_catalog`.
-pub(crate) fn bypass(statement: &mut Cow<'_, Node>, catalog: &Catalog, path: &[String]) {
+pub(crate) fn qualify_calls(statement: &mut Cow<'_, Node>, catalog: &Catalog, path: &[String]) {
     let is_temporary = |schema: &&String| schema.starts_with("pg_temp_");
     let Some(temporary) = path.iter().find(is_temporary).and_then(|name| catalog.schema_by_name(name)) else { return };
     let functions = catalog

@@ -23,13 +23,13 @@ fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -
     let (mut names, session_snapshot) = (AnalyzerCatalog::new(), SessionSnapshot::default());
     for text in definitions {
         let mut catalog = Catalog::clone(names.catalog());
-        rupg_analyze::define(&tree(text), text, &Runtime::naming(&session_snapshot, &names), &mut catalog, OWNER)
+        rupg_analyze::define(&tree(text), text, &Runtime::for_analysis(&session_snapshot, &names), &mut catalog, OWNER)
             .result?;
         names.set_catalog(catalog);
     }
-    let runtime = Runtime::naming(&session_snapshot, &names);
+    let runtime = Runtime::for_analysis(&session_snapshot, &names);
     // Keep the functions' real languages, so that the rupg library runs SQL functions itself.
-    types::use_types(crate::catalog::session_types::of(&names, true));
+    types::install_types(crate::catalog::session_types::from_catalog(&names, true));
     test(&runtime)
 }
 

@@ -25,7 +25,7 @@ pub(crate) enum TextSearchInput {
 
 /// Returns the kind of text that the text search function with this oid takes. Returns `None` for a function that uses
 /// neither the text search parser nor a dictionary.
-pub(crate) fn input_of(function: u32) -> Option<TextSearchInput> {
+pub(crate) fn input_kind(function: u32) -> Option<TextSearchInput> {
     match function {
         // The oids of `to_tsvector`, `to_tsquery` and their variants, and of `@@` with a text operand.
         3745..=3747 | 3749..=3751 | 3760 | 3761 | 4209..=4216 | 5001 | 5006 | 5007 | 5009 => {
@@ -53,7 +53,7 @@ fn with_dotless_i(text: &str) -> String {
     words.map(|word| if is_address(word) { word.to_owned() } else { word.replace('I', "ı") }).collect()
 }
 
-/// Converts a token of the parser to lower case, as [`with_folded`] does for a whole text.
+/// Converts a token of the parser to lower case, as [`call_with_folded_case`] does for a whole text.
 pub(crate) fn folded_token(token: &str, rules: LetterRules) -> String {
     if rules == LetterRules::Turkic { LetterRules::Unicode.fold(&with_dotless_i(token)) } else { rules.fold(token) }
 }
@@ -73,23 +73,23 @@ fn fold(sign: char, input: TextSearchInput) -> char {
     }
 }
 
-/// Runs a text search function such as `to_tsvector` (see [`input_of`]) in the rupg library, which treats all non-ASCII
+/// Runs a text search function such as `to_tsvector` (see [`input_kind`]) in the rupg library, which treats all non-ASCII
 /// characters as caseless letters. So the arguments are first lower-cased, and their non-ASCII punctuation is replaced
 /// with a separator character.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let kernel =
         rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
-    with_folded(function, call, arguments, &|arguments| kernel(call, arguments))
+    call_with_folded_case(function, call, arguments, &|arguments| kernel(call, arguments))
 }
 
 /// Like [`call`], with `body` as the implementation of the function.
-pub(crate) fn with_folded(
+pub(crate) fn call_with_folded_case(
     function: u32,
     call: &Call<'_>,
     arguments: &[Value],
     body: &dyn Fn(&[Value]) -> Result<Value>,
 ) -> Result<Value> {
-    let input = input_of(function).ok_or_else(|| Error::internal(format!("function {function} takes no text")))?;
+    let input = input_kind(function).ok_or_else(|| Error::internal(format!("function {function} takes no text")))?;
     let rules = LetterRules::of_session(call.session);
     if rules == LetterRules::Ascii {
         return body(arguments);
@@ -117,7 +117,7 @@ pub(crate) fn with_folded(
 
 /// Runs the form of `ts_parse` with the oid `function`, and returns the type and the text of each token. Non-ASCII
 /// punctuation is replaced with a separator character for the rupg library's parser, and restored in the tokens.
-pub(crate) fn split(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
+pub(crate) fn parse_tokens(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
     let kernel = rupg_func::set_kernel(function).ok_or_else(|| Error::internal("ts_parse has no body"))?;
     let has_classes = LetterRules::of_session(call.session) != LetterRules::Ascii;
     let separates = |sign: char| has_classes && fold(sign, TextSearchInput::Headline) == SEPARATOR;
@@ -133,12 +133,12 @@ pub(crate) fn split(function: u32, call: &Call<'_>, parser: &Value, text: &str) 
 }
 
 /// Runs `ts_parse` and returns its rows.
-pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
+pub(crate) fn ts_parse_rows(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let [parser @ (Value::Oid(_) | Value::Text(_)), Value::Text(text)] = arguments else { return Ok(Vec::new()) };
     let row = |(kind, token)| {
         Value::Record(Box::new(Record::new(vec![oid::INT4, oid::TEXT], vec![Value::Int4(kind), Value::Text(token)])))
     };
-    Ok(split(function, call, parser, text)?.into_iter().map(row).collect())
+    Ok(parse_tokens(function, call, parser, text)?.into_iter().map(row).collect())
 }
 
 /// Replaces the `\u` escapes of non-ASCII characters in valid JSON with the characters themselves.

@@ -30,7 +30,7 @@ pub enum WaitPolicy {
 }
 
 /// Returns the lock strength and the wait policy (such as NOWAIT) that are packed into a row mark's `strength` field.
-pub(crate) fn split(mark: LockClauseStrength) -> (LockClauseStrength, WaitPolicy) {
+pub(crate) fn unpack_row_mark(mark: LockClauseStrength) -> (LockClauseStrength, WaitPolicy) {
     (LockClauseStrength(mark.0 & ((1 << STRENGTH_BITS) - 1)), policy_of(LockWaitPolicy(mark.0 >> STRENGTH_BITS)))
 }
 
@@ -47,13 +47,13 @@ fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
 /// Row marks are matched by table name. Fails with 0A000 if two subqueries lock the same table name with different wait
 /// policies and cannot be told apart.
 pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
-    if has_marks(&query) {
-        assign(&mut query, &from_items(source.clone()), None, catalog)?;
+    if has_row_marks(&query) {
+        set_wait_policies(&mut query, &from_items(source.clone()), None, catalog)?;
     }
     Ok(query)
 }
 
-fn has_marks(query: &Query) -> bool {
+fn has_row_marks(query: &Query) -> bool {
     let mut found = false;
     visit(query, &mut |query| found |= !query.row_marks.is_empty());
     found
@@ -66,7 +66,7 @@ struct FromItem {
     /// The wait policy (such as NOWAIT) of the FOR UPDATE or FOR SHARE that covers this item. `None` if the item's own
     /// SELECT has no such clause.
     policy: Option<WaitPolicy>,
-    shape: SelectClauses,
+    clauses: SelectClauses,
 }
 
 /// Four flags that tell whether a SELECT has LIMIT, ORDER BY, OFFSET and WHERE. They help to tell apart two subqueries
@@ -115,7 +115,7 @@ fn add_items(item: &Node, select: &SelectStmt, items: &mut Vec<FromItem>) {
         select.limitOffset.is_some(),
         select.whereClause.is_some(),
     ];
-    items.push(FromItem { name: name.to_owned(), policy: policies.max(), shape });
+    items.push(FromItem { name: name.to_owned(), policy: policies.max(), clauses: shape });
 }
 
 fn items_of_view(relation: &rupg_catalog::Relation) -> Vec<FromItem> {
@@ -125,17 +125,27 @@ fn items_of_view(relation: &rupg_catalog::Relation) -> Vec<FromItem> {
 
 /// Sets the wait policies in a query and all its subqueries. If the query is itself a subquery locked by an enclosing
 /// FOR UPDATE or FOR SHARE, `outer` is the policy of that clause.
-fn assign(query: &mut Query, items: &[FromItem], mut outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
+fn set_wait_policies(
+    query: &mut Query,
+    items: &[FromItem],
+    mut outer: Option<WaitPolicy>,
+    catalog: &Catalog,
+) -> Result<()> {
     let mut result = Ok(());
     each_query(query, &mut |block| {
         if result.is_ok() {
-            result = assign_block(block, items, outer.take(), catalog);
+            result = set_block_policies(block, items, outer.take(), catalog);
         }
     });
     result
 }
 
-fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
+fn set_block_policies(
+    query: &mut Query,
+    items: &[FromItem],
+    outer: Option<WaitPolicy>,
+    catalog: &Catalog,
+) -> Result<()> {
     let shape = [query.limit.is_some(), !query.sort.is_empty(), query.offset.is_some(), query.filter.is_some()];
     for (at, relation) in query.relations.iter_mut().enumerate() {
         let mut policy = None;
@@ -153,16 +163,16 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
             })? as i32)
                 << STRENGTH_BITS;
         }
-        if let Some(subquery) = relation.subquery.as_deref_mut().filter(|subquery| has_marks(subquery)) {
+        if let Some(subquery) = relation.subquery.as_deref_mut().filter(|subquery| has_row_marks(subquery)) {
             let of_view = catalog.relation(relation.oid).map(items_of_view);
-            assign(subquery, of_view.as_deref().unwrap_or(items), policy, catalog)?;
+            set_wait_policies(subquery, of_view.as_deref().unwrap_or(items), policy, catalog)?;
         }
     }
     let mut result = Ok(());
     for expr in query.exprs_mut() {
         expr.each_mut(0, &mut |expr, depth| {
             if let (ExprKind::SubLink(link), 0, true) = (&mut expr.kind, depth, result.is_ok()) {
-                result = assign(&mut link.query, items, None, catalog);
+                result = set_wait_policies(&mut link.query, items, None, catalog);
             }
             depth > 0
         });
@@ -181,7 +191,7 @@ fn find_policy(
     outer: Option<WaitPolicy>,
 ) -> Result<Option<WaitPolicy>> {
     for compared in 0..=shape.len() {
-        let candidates = items.iter().filter(|item| item.name == name && item.shape[..compared] == shape[..compared]);
+        let candidates = items.iter().filter(|item| item.name == name && item.clauses[..compared] == shape[..compared]);
         let mut policies = candidates.filter_map(|item| item.policy.max(outer));
         match policies.next() {
             None if compared == 0 => return Ok(None),
@@ -202,6 +212,6 @@ mod tests {
     #[test]
     fn a_row_mark_of_rupg_has_no_wait_policy() {
         let mark = rupg_analyze::RowMark { relation: 0, strength: LockClauseStrength::LCS_FORUPDATE };
-        assert_eq!(split(mark.strength), (mark.strength, WaitPolicy::Block));
+        assert_eq!(unpack_row_mark(mark.strength), (mark.strength, WaitPolicy::Block));
     }
 }

@@ -39,45 +39,55 @@ pub(crate) fn edits(text: &str, statement: &mut Node) -> Result<Option<Edits>> {
     first.map(|table| rewrite(&table, &Tokens::new(text))).transpose()
 }
 
-fn source<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
+fn source_text<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
     &tokens.text[tokens.span(range)]
 }
 
-fn literal(text: &str) -> String {
+fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
 fn token_at(tokens: &Tokens<'_>, location: i32) -> Result<usize> {
-    tokens.at(location).ok_or_else(|| not_yet("XMLTABLE in this place"))
+    tokens.token_index(location).ok_or_else(|| not_yet("XMLTABLE in this place"))
 }
 
 fn rewrite(table: &RangeTableFunc, tokens: &Tokens<'_>) -> Result<Edits> {
     let start = token_at(tokens, table.location)?;
-    let (end, mut at, mut namespaces) = (tokens.until(start + 2, &[]), start + 2, Vec::new());
+    let (end, mut at, mut namespaces) = (tokens.scan_until(start + 2, &[]), start + 2, Vec::new());
     if !table.namespaces.is_empty() {
         at += 2;
         for _ in &table.namespaces {
-            let stop = tokens.until(at, &[","]);
-            if tokens.is(at, &["default"]) {
+            let stop = tokens.scan_until(at, &[","]);
+            if tokens.is_any_of(at, &["default"]) {
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "DEFAULT namespace is not supported"));
             }
-            namespaces.push(format!("[{}, ({})::text]", literal(&tokens.name(stop - 1)), source(tokens, at..stop - 2)));
+            namespaces.push(format!(
+                "[{}, ({})::text]",
+                quote_literal(&tokens.identifier(stop - 1)),
+                source_text(tokens, at..stop - 2)
+            ));
             at = stop + 1;
         }
         at += 1;
     }
-    let passing = tokens.until(at, &["passing"]);
-    let document = passing + if tokens.is(passing + 1, &["by"]) { 3 } else { 1 };
-    let (rows, document) =
-        (source(tokens, at..passing), source(tokens, document..tokens.until(document, &["by", "columns"])));
+    let passing = tokens.scan_until(at, &["passing"]);
+    let document = passing + if tokens.is_any_of(passing + 1, &["by"]) { 3 } else { 1 };
+    let (rows, document) = (
+        source_text(tokens, at..passing),
+        source_text(tokens, document..tokens.scan_until(document, &["by", "columns"])),
+    );
     let mut columns = ColumnClauses::default();
     for column in table.columns.iter().flatten() {
         if let Node::RangeTableFuncCol(column) = column {
             columns.add(column, tokens)?;
         }
     }
-    let arrays =
-        [(namespaces, "text"), (columns.paths, "text"), (columns.keep_markup, "bool"), (columns.required, "text")];
+    let arrays = [
+        (namespaces, "text"),
+        (columns.paths, "text"),
+        (columns.keep_markup, "bool"),
+        (columns.not_null_flags, "text"),
+    ];
     let arrays = arrays.map(|(items, type_name)| format!("ARRAY[{}]::{type_name}[]", items.join(", "))).join(", ");
     let subquery = format!(
         "{}(SELECT {} FROM pg_catalog.{NAME}(({rows})::text, {document}, {arrays}) \
@@ -97,7 +107,7 @@ struct ColumnClauses {
     targets: Vec<String>,
     paths: Vec<String>,
     keep_markup: Vec<String>,
-    required: Vec<String>,
+    not_null_flags: Vec<String>,
 }
 
 impl ColumnClauses {
@@ -108,16 +118,17 @@ impl ColumnClauses {
             return Ok(());
         };
         // The first token of a type or an expression may be spelled like an option.
-        let end_of = |at: usize| tokens.until(at + usize::from(tokens.is(at, &OPTION_STARTS)), &OPTION_STARTS);
+        let end_of =
+            |at: usize| tokens.scan_until(at + usize::from(tokens.is_any_of(at, &OPTION_STARTS)), &OPTION_STARTS);
         let first = token_at(tokens, column.location)? + 1;
-        let (type_text, mut at) = (source(tokens, first..end_of(first)), end_of(first));
-        let (mut path, mut default) = (literal(name), "NULL");
-        while tokens.is(at, &OPTION_STARTS[..4]) {
-            let end = if tokens.is(at, &["not", "null"]) { at + 1 } else { end_of(at + 1) };
-            if tokens.is(at, &["path"]) {
-                path = format!("({})::text", source(tokens, at + 1..end));
-            } else if tokens.is(at, &["default"]) {
-                default = source(tokens, at + 1..end);
+        let (type_text, mut at) = (source_text(tokens, first..end_of(first)), end_of(first));
+        let (mut path, mut default) = (quote_literal(name), "NULL");
+        while tokens.is_any_of(at, &OPTION_STARTS[..4]) {
+            let end = if tokens.is_any_of(at, &["not", "null"]) { at + 1 } else { end_of(at + 1) };
+            if tokens.is_any_of(at, &["path"]) {
+                path = format!("({})::text", source_text(tokens, at + 1..end));
+            } else if tokens.is_any_of(at, &["default"]) {
+                default = source_text(tokens, at + 1..end);
             }
             at = end;
         }
@@ -129,7 +140,11 @@ impl ColumnClauses {
         let base = strings(&type_name.names).last().filter(|_| type_name.arrayBounds.is_empty());
         self.paths.push(path);
         self.keep_markup.push((base == Some("xml")).to_string());
-        self.required.push(if column.is_not_null && !has_default { literal(name) } else { "NULL".to_owned() });
+        self.not_null_flags.push(if column.is_not_null && !has_default {
+            quote_literal(name)
+        } else {
+            "NULL".to_owned()
+        });
         let mut cell = format!("\"*cells*\"[{}]", self.paths.len());
         // An explicit cast would cut a text that is too long. The type's own function fails instead.
         if let (Some(base @ ("varchar" | "bpchar")), [Some(Node::A_Const(length))]) = (base, &type_name.typmods[..])

@@ -13,7 +13,7 @@ use rupg_sql::{
 
 use crate::{
     ddl::{
-        policy::{PolicyStatement, table_name, words},
+        policy::{PolicyStatement, name_parts, table_name},
         role::{RoleName, role_name, role_names},
     },
     parse::parsed::{ParsedStatement, TableName, not_yet, parse},
@@ -97,9 +97,9 @@ impl Class {
         CLASSES[self as usize].1
     }
 
-    fn of(object_type: ObjectType) -> Result<Self> {
+    fn from_object_type(object_type: ObjectType) -> Result<Self> {
         let class = CLASSES.iter().find(|(_, candidate, _)| *candidate == object_type).map(|(class, ..)| *class);
-        class.ok_or_else(|| match super::tag::missing_kind(object_type) {
+        class.ok_or_else(|| match super::tag::unsupported_kind(object_type) {
             Some(kind) => not_yet(&format!("an owner or a privilege of an object of the kind {kind}")),
             None => not_yet("a privilege on a setting"),
         })
@@ -206,7 +206,7 @@ pub enum AccessStatement {
     },
 }
 
-fn role(role_spec: &Option<Box<RoleSpec>>) -> RoleName {
+fn role_or_current(role_spec: &Option<Box<RoleSpec>>) -> RoleName {
     role_spec.as_deref().map_or(RoleName::Current, role_name)
 }
 
@@ -237,20 +237,20 @@ impl AccessStatement {
         let change = match &parsed.node {
             Node::GrantStmt(grant) => {
                 let objects = match grant.targtype == GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA {
-                    true => words(&grant.objects).into_iter().map(ObjectName::AllIn).collect(),
+                    true => name_parts(&grant.objects).into_iter().map(ObjectName::AllIn).collect(),
                     false => grant.objects.iter().flatten().map(|node| object_name(node, text)).collect(),
                 };
-                Some(AccessChange::Acl(AclChange::of(grant)?, objects))
+                Some(AccessChange::Acl(AclChange::from_grant(grant)?, objects))
             }
-            Node::AlterDefaultPrivilegesStmt(alter) => defaults(alter)?,
-            Node::AlterTableStmt(alter) => relation_owner(alter)?,
+            Node::AlterDefaultPrivilegesStmt(alter) => default_privileges_change(alter)?,
+            Node::AlterTableStmt(alter) => relation_owner_change(alter)?,
             Node::AlterOwnerStmt(alter) => {
-                let (class, to) = (Class::of(alter.objectType)?, role(&alter.newowner));
+                let (class, to) = (Class::from_object_type(alter.objectType)?, role_or_current(&alter.newowner));
                 let name = alter.object.as_ref().map(|node| object_name(node, text));
                 name.map(|name| AccessChange::Owner { class, name, if_exists: false, to })
             }
             Node::ReassignOwnedStmt(reassign) => {
-                Some(AccessChange::Reassign(role_names(&reassign.roles), role(&reassign.newrole)))
+                Some(AccessChange::Reassign(role_names(&reassign.roles), role_or_current(&reassign.newrole)))
             }
             Node::DropOwnedStmt(drop) => {
                 let cascade = drop.behavior == DropBehavior::DROP_CASCADE;
@@ -259,30 +259,30 @@ impl AccessStatement {
             Node::CreateSchemaStmt(create) if create.authrole.is_some() || !create.schemaElts.is_empty() => {
                 return Ok(Some(AccessStatement::CreateSchema {
                     name: create.schemaname.as_deref().map(str::to_owned),
-                    owner: role(&create.authrole),
+                    owner: role_or_current(&create.authrole),
                     if_not_exists: create.if_not_exists,
                     elements: schema_elements(parsed.text())?,
                     qualifiers: create.schemaElts.iter().flatten().filter_map(element_schema).collect(),
                 }));
             }
-            _ => PolicyStatement::of(parsed).map(AccessChange::Policy),
+            _ => PolicyStatement::from_parsed(parsed).map(AccessChange::Policy),
         };
         Ok(change.map(AccessStatement::Change))
     }
 }
 
 impl AclChange {
-    fn of(grant: &GrantStmt) -> Result<Self> {
+    fn from_grant(grant: &GrantStmt) -> Result<Self> {
         let privilege = |node: &Node| match node {
             Node::AccessPriv(reassign) => {
-                Some((reassign.priv_name.as_deref().map(str::to_owned), words(&reassign.cols)))
+                Some((reassign.priv_name.as_deref().map(str::to_owned), name_parts(&reassign.cols)))
             }
             _ => None,
         };
         let privileges: Vec<_> = grant.privileges.iter().flatten().filter_map(privilege).collect();
         Ok(AclChange {
             grants: grant.is_grant,
-            class: Class::of(grant.objtype)?,
+            class: Class::from_object_type(grant.objtype)?,
             privileges: if privileges.is_empty() { vec![(None, Vec::new())] } else { privileges },
             grantees: role_names(&grant.grantees),
             grant_option: grant.grant_option,
@@ -292,17 +292,17 @@ impl AclChange {
     }
 }
 
-fn defaults(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> {
+fn default_privileges_change(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> {
     let (mut roles, mut schemas) = (Vec::new(), Vec::new());
     for option in alter.options.iter().flatten() {
         if let Node::DefElem(option) = option
             && let Some(Node::List(list)) = &option.arg
         {
             roles.extend(role_names(list));
-            schemas.extend(words(list));
+            schemas.extend(name_parts(list));
         }
     }
-    let change = alter.action.as_deref().map(AclChange::of).transpose()?;
+    let change = alter.action.as_deref().map(AclChange::from_grant).transpose()?;
     if change.as_ref().is_some_and(|change| change.class == Class::LargeObject) {
         return Err(not_yet("ALTER DEFAULT PRIVILEGES for large objects"));
     }
@@ -310,14 +310,14 @@ fn defaults(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> 
 }
 
 /// Converts an ALTER of a relation whose only subcommand is OWNER TO.
-fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
+fn relation_owner_change(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
     match (&alter.cmds[..], &alter.relation) {
         ([Some(Node::AlterTableCmd(only))], Some(relation)) if only.subtype == AlterTableType::AT_ChangeOwner => {
             Ok(Some(AccessChange::Owner {
-                class: Class::of(alter.objtype)?,
+                class: Class::from_object_type(alter.objtype)?,
                 name: ObjectName::Relation(table_name(relation)),
                 if_exists: alter.missing_ok,
-                to: role(&only.newowner),
+                to: role_or_current(&only.newowner),
             }))
         }
         _ => Ok(None),

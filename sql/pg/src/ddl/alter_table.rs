@@ -15,7 +15,7 @@ use super::{
     expression::Expression,
     name::{RelationName, TypeName},
     sequence::SequenceOptions,
-    source::{Source, owned, required},
+    source::{StatementTokens, require_node, to_owned_name},
     storage,
     storage::Parameter,
     tag,
@@ -212,7 +212,7 @@ impl AlterAction {
         let words = match self {
             Self::AddColumn { .. } => "ADD COLUMN",
             Self::DropColumn { .. } => "DROP COLUMN",
-            Self::AlterColumn(_, action) => return format!("ALTER COLUMN ... {}", action.words()),
+            Self::AlterColumn(_, action) => return format!("ALTER COLUMN ... {}", action.keywords()),
             Self::AddConstraint { .. } => "ADD CONSTRAINT",
             Self::DropConstraint { .. } => "DROP CONSTRAINT",
             Self::ValidateConstraint(_) => "VALIDATE CONSTRAINT",
@@ -243,7 +243,7 @@ impl AlterAction {
 }
 
 impl ColumnAction {
-    fn words(&self) -> &'static str {
+    fn keywords(&self) -> &'static str {
         match self {
             Self::SetType { .. } => "SET DATA TYPE",
             Self::SetDefault(_) | Self::DropDefault => "SET DEFAULT",
@@ -259,7 +259,7 @@ impl ColumnAction {
 
 impl AlterTable {
     /// Converts a parse tree, or returns `None` if it is not an ALTER of a relation that this type represents.
-    pub(super) fn read(node: &Node, source: &Source<'_>) -> Result<Option<Self>> {
+    pub(super) fn from_node(node: &Node, source: &StatementTokens<'_>) -> Result<Option<Self>> {
         let (kind, relation, if_exists) = match node {
             Node::AlterTableStmt(alter) => (alter.objtype, &alter.relation, alter.missing_ok),
             Node::RenameStmt(rename) => (tag::renamed_kind(rename), &rename.relation, rename.missing_ok),
@@ -270,22 +270,24 @@ impl AlterTable {
         let Some(class) = classes.into_iter().find(|class| class.object_type() == kind) else { return Ok(None) };
         let name = source.relation(relation.as_deref())?;
         let read = |(command, tokens): (&Option<Node>, Range<usize>)| match command {
-            Some(Node::AlterTableCmd(command)) => action(command, &name.name, tokens, source),
-            _ => required(None),
+            Some(Node::AlterTableCmd(command)) => read_action(command, &name.name, tokens, source),
+            _ => require_node(None),
         };
         let actions = match node {
             Node::AlterTableStmt(alter) => alter.cmds.iter().zip(source.items(0)).map(read).collect::<Result<_>>()?,
-            Node::RenameStmt(rename) => vec![renaming(rename)?],
-            Node::AlterObjectSchemaStmt(alter) => vec![AlterAction::SetSchema(required(owned(&alter.newschema))?)],
+            Node::RenameStmt(rename) => vec![rename_action(rename)?],
+            Node::AlterObjectSchemaStmt(alter) => {
+                vec![AlterAction::SetSchema(require_node(to_owned_name(&alter.newschema))?)]
+            }
             _ => return Ok(None),
         };
-        Ok(Some(AlterTable { class, name, if_exists, only: !required(relation.as_ref())?.inh, actions }))
+        Ok(Some(AlterTable { class, name, if_exists, only: !require_node(relation.as_ref())?.inh, actions }))
     }
 }
 
-fn renaming(rename: &RenameStmt) -> Result<AlterAction> {
-    let new = required(owned(&rename.newname))?;
-    Ok(match (rename.renameType, owned(&rename.subname)) {
+fn rename_action(rename: &RenameStmt) -> Result<AlterAction> {
+    let new = require_node(to_owned_name(&rename.newname))?;
+    Ok(match (rename.renameType, to_owned_name(&rename.subname)) {
         (ObjectType::OBJECT_COLUMN, Some(old)) => AlterAction::RenameColumn { old, new },
         (ObjectType::OBJECT_TABCONSTRAINT, Some(old)) => AlterAction::RenameConstraint { old, new },
         _ => AlterAction::Rename(new),
@@ -293,9 +295,14 @@ fn renaming(rename: &RenameStmt) -> Result<AlterAction> {
 }
 
 /// Converts one subcommand, which spans `tokens`.
-fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &Source<'_>) -> Result<AlterAction> {
+fn read_action(
+    command: &AlterTableCmd,
+    table: &str,
+    tokens: Range<usize>,
+    source: &StatementTokens<'_>,
+) -> Result<AlterAction> {
     use AlterAction as A;
-    let name = owned(&command.name).unwrap_or_default();
+    let name = to_owned_name(&command.name).unwrap_or_default();
     let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
     Ok(match (command.subtype, &command.def) {
         (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
@@ -316,9 +323,12 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
             if alter.alterEnforceability || alter.alterInheritability {
                 return Err(not_yet("ALTER CONSTRAINT with ENFORCED or INHERIT"));
             }
-            A::AlterConstraint(required(owned(&alter.conname))?, Deferral::new(alter.deferrable, alter.initdeferred))
+            A::AlterConstraint(
+                require_node(to_owned_name(&alter.conname))?,
+                Deferral::new(alter.deferrable, alter.initdeferred),
+            )
         }
-        (T::AT_ChangeOwner, _) => A::Owner(role_name(required(command.newowner.as_deref())?)),
+        (T::AT_ChangeOwner, _) => A::Owner(role_name(require_node(command.newowner.as_deref())?)),
         (T::AT_EnableRowSecurity, _) => A::RowSecurity(true),
         (T::AT_DisableRowSecurity, _) => A::RowSecurity(false),
         (T::AT_ForceRowSecurity, _) => A::ForceRowSecurity(true),
@@ -352,17 +362,21 @@ fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &S
         (T::AT_DisableTrigUser, _) => A::SwitchTriggers(TriggerSelection::User, "DISABLE"),
         _ => match column_action(command, tokens, source)? {
             Some(action) => A::AlterColumn(name, action),
-            None => A::Hint(hint(command)?),
+            None => A::Hint(read_storage_hint(command)?),
         },
     })
 }
 
-fn column_action(command: &AlterTableCmd, tokens: Range<usize>, source: &Source<'_>) -> Result<Option<ColumnAction>> {
+fn column_action(
+    command: &AlterTableCmd,
+    tokens: Range<usize>,
+    source: &StatementTokens<'_>,
+) -> Result<Option<ColumnAction>> {
     let behind =
         |keyword, node| Expression::new(Some(node), source.text(source.behind(tokens.start, keyword)..tokens.end));
     Ok(Some(match (command.subtype, &command.def) {
         (T::AT_AlterColumnType, Some(Node::ColumnDef(column))) => ColumnAction::SetType {
-            type_name: source.type_name(required(column.typeName.as_deref())?)?,
+            type_name: source.type_name(require_node(column.typeName.as_deref())?)?,
             collation: column.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
             using: column.raw_default.as_ref().map(|node| behind(token::USING, node)),
         },
@@ -383,38 +397,38 @@ fn column_action(command: &AlterTableCmd, tokens: Range<usize>, source: &Source<
 }
 
 /// Converts a storage or planner subcommand. Fails with 0A000 for any other subcommand.
-fn hint(command: &AlterTableCmd) -> Result<Hint> {
-    let name = owned(&command.name);
+fn read_storage_hint(command: &AlterTableCmd) -> Result<Hint> {
+    let name = to_owned_name(&command.name);
     Ok(match (command.subtype, &command.def) {
-        (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::parameters(list)),
-        (T::AT_ResetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::reset_parameters(list)?),
+        (T::AT_SetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::read_parameters(list)),
+        (T::AT_ResetRelOptions, Some(Node::List(list))) => Hint::Parameters(storage::read_reset_parameters(list)?),
         (T::AT_SetOptions, Some(Node::List(list))) => {
-            Hint::ColumnParameters(required(name)?, storage::parameters(list))
+            Hint::ColumnParameters(require_node(name)?, storage::read_parameters(list))
         }
         (T::AT_ResetOptions, Some(Node::List(list))) => {
-            Hint::ColumnParameters(required(name)?, storage::reset_parameters(list)?)
+            Hint::ColumnParameters(require_node(name)?, storage::read_reset_parameters(list)?)
         }
         (T::AT_SetStatistics, Some(Node::Integer(target))) if name.is_none() => {
             Hint::IndexStatistics(command.num, *target)
         }
         (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
-        (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(required(name)?, storage.to_string()),
+        (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(require_node(name)?, storage.to_string()),
         (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
         (T::AT_ReplicaIdentity, Some(Node::ReplicaIdentityStmt(identity))) => {
-            Hint::ReplicaIdentity(identity.identity_type.into(), owned(&identity.name))
+            Hint::ReplicaIdentity(identity.identity_type.into(), to_owned_name(&identity.name))
         }
         (T::AT_SetLogged | T::AT_SetUnLogged, _) => Hint::Unlogged(command.subtype == T::AT_SetUnLogged),
         (T::AT_SetCompression, Some(Node::String(method))) => {
-            Hint::Compression(required(name)?, storage::compression(Some(method))?)
+            Hint::Compression(require_node(name)?, storage::compression_code(Some(method))?)
         }
         (T::AT_DropOids, _) => Hint::Nothing,
         (T::AT_SetTableSpace, _) => storage::check_tablespace(name.as_deref()).map(|()| Hint::Nothing)?,
         (T::AT_SetAccessMethod, _) => storage::check_access_method(name.as_deref()).map(|()| Hint::Nothing)?,
-        (other, _) => return Err(unsupported(other)),
+        (other, _) => return Err(unsupported_error(other)),
     })
 }
 
-fn unsupported(subcommand: T) -> Error {
+fn unsupported_error(subcommand: T) -> Error {
     let words = match subcommand {
         T::AT_SetExpression => "SET EXPRESSION",
         T::AT_SetStatistics => "SET STATISTICS DEFAULT",

@@ -11,7 +11,7 @@ use super::{
     expression::Expression,
     name::{RelationName, TypeName},
     sequence::SequenceOptions,
-    source::{Source, error_at, owned, required},
+    source::{StatementTokens, error_at, require_node, to_owned_name},
     storage,
 };
 use crate::parse::parsed::not_yet;
@@ -58,8 +58,8 @@ pub struct IdentityClause {
 }
 
 impl IdentityClause {
-    pub(super) fn read(node: &nodes::Constraint, source: &Source<'_>) -> Result<Box<Self>> {
-        let options = SequenceOptions::of_identity(&node.options, source)?;
+    pub(super) fn read(node: &nodes::Constraint, source: &StatementTokens<'_>) -> Result<Box<Self>> {
+        let options = SequenceOptions::read_for_identity(&node.options, source)?;
         Ok(Box::new(IdentityClause { always: node.generated_when == b'a', options }))
     }
 }
@@ -71,11 +71,11 @@ impl ColumnDefinition {
         node: &ColumnDef,
         table: &str,
         is_typed: bool,
-        source: &Source<'_>,
+        source: &StatementTokens<'_>,
     ) -> Result<(Self, Vec<Constraint>)> {
         let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());
         let mut not_null = column.value.as_ref().map(|_| true);
-        let clauses = with_attributes(node)?;
+        let clauses = merge_constraint_attributes(node)?;
         for clause in &clauses {
             let (at, name) = (source.at(clause.location), &column.name);
             let conflict = |description: &str| {
@@ -115,7 +115,7 @@ impl ColumnDefinition {
                 }
             };
             if let (Some(first), Some(second)) = (&column.value, &value) {
-                return conflict(value_conflict(first, second));
+                return conflict(value_conflict_message(first, second));
             }
             if not_null.zip(wants_not_null).is_some_and(|(first, second)| first != second) {
                 return conflict("conflicting NULL/NOT NULL declarations");
@@ -127,8 +127,8 @@ impl ColumnDefinition {
     }
 
     /// Reads the name, type and collation of a column definition, but not its constraints.
-    fn read_head(node: &ColumnDef, source: &Source<'_>) -> Result<Self> {
-        let name = required(owned(&node.colname))?;
+    fn read_head(node: &ColumnDef, source: &StatementTokens<'_>) -> Result<Self> {
+        let name = require_node(to_owned_name(&node.colname))?;
         if node.storage_name.is_some() || !node.fdwoptions.is_empty() {
             return Err(not_yet("STORAGE or OPTIONS in a column definition"));
         }
@@ -140,7 +140,7 @@ impl ColumnDefinition {
             name,
             type_name: node.typeName.as_deref().map(|type_name| source.type_name(type_name)).transpose()?,
             collation: node.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
-            compression: storage::compression(node.compression.as_deref())?,
+            compression: storage::compression_code(node.compression.as_deref())?,
             ..ColumnDefinition::default()
         };
         let Some(TypeName::Named { name, is_array, .. }) = &mut column.type_name else { return Ok(column) };
@@ -159,7 +159,7 @@ impl ColumnDefinition {
     }
 }
 
-fn value_conflict(first: &ColumnValue, second: &ColumnValue) -> &'static str {
+fn value_conflict_message(first: &ColumnValue, second: &ColumnValue) -> &'static str {
     use ColumnValue::{Generated, Identity};
     match (first, second) {
         (Identity(_), Identity(_)) => "multiple identity specifications",
@@ -175,7 +175,7 @@ fn value_conflict(first: &ColumnValue, second: &ColumnValue) -> &'static str {
 
 /// Returns a column's constraints, with DEFERRABLE and INITIALLY merged into the preceding constraint. The grammar
 /// lists them as separate items.
-fn with_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constraint>> {
+fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constraint>> {
     const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
     const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";
     let (mut clauses, mut deferrable, mut deferred) = (Vec::<nodes::Constraint>::new(), None, None);

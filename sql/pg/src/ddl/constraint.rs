@@ -6,11 +6,11 @@ use rupg_sql::nodes::{self, ConstrType};
 use super::{
     create_index::CreateIndex,
     name::RelationName,
-    source::{Source, owned, required},
+    source::{StatementTokens, require_node, to_owned_name},
     storage,
     storage::Parameter,
 };
-use crate::{ddl::policy::words, parse::parsed::not_yet};
+use crate::{ddl::policy::name_parts, parse::parsed::not_yet};
 
 /// A table constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,8 +112,8 @@ impl ReferentialAction {
         ["a", "r", "c", "n", "d"][self as usize]
     }
 
-    fn of(letter: u8) -> Result<Self> {
-        required(Self::ALL.into_iter().find(|action| action.letter().as_bytes() == [letter]))
+    fn from_code(letter: u8) -> Result<Self> {
+        require_node(Self::ALL.into_iter().find(|action| action.letter().as_bytes() == [letter]))
     }
 }
 
@@ -156,9 +156,9 @@ impl Deferral {
 
 impl Constraint {
     /// Converts a constraint node. For a column constraint, `column` is the column that it is attached to.
-    pub(super) fn read(node: &nodes::Constraint, column: Option<&str>, source: &Source<'_>) -> Result<Self> {
-        let (name, deferral) = (owned(&node.conname), Deferral::new(node.deferrable, node.initdeferred));
-        let columns = |list| column.map_or_else(|| words(list), |column| vec![column.to_owned()]);
+    pub(super) fn read(node: &nodes::Constraint, column: Option<&str>, source: &StatementTokens<'_>) -> Result<Self> {
+        let (name, deferral) = (to_owned_name(&node.conname), Deferral::new(node.deferrable, node.initdeferred));
+        let columns = |list| column.map_or_else(|| name_parts(list), |column| vec![column.to_owned()]);
         storage::check_tablespace(node.indexspace.as_deref())?;
         Ok(match node.contype {
             _ if node.without_overlaps => return Err(not_yet("WITHOUT OVERLAPS")),
@@ -170,11 +170,11 @@ impl Constraint {
                 name,
                 primary: node.contype == ConstrType::CONSTR_PRIMARY,
                 columns: columns(&node.keys),
-                included: words(&node.including),
+                included: name_parts(&node.including),
                 nulls_not_distinct: node.nulls_not_distinct,
                 deferral,
-                parameters: storage::parameters(&node.options),
-                using_index: owned(&node.indexname),
+                parameters: storage::read_parameters(&node.options),
+                using_index: to_owned_name(&node.indexname),
             }),
             ConstrType::CONSTR_CHECK => {
                 let expr = source.text(source.parenthesized(source.at(node.location))).to_owned();
@@ -184,14 +184,14 @@ impl Constraint {
                 name,
                 columns: columns(&node.fk_attrs),
                 parent: source.relation(node.pktable.as_deref())?,
-                referenced: words(&node.pk_attrs),
+                referenced: name_parts(&node.pk_attrs),
                 match_full: node.fk_matchtype == b'f',
-                on_update: ReferentialAction::of(node.fk_upd_action)?,
-                on_delete: ReferentialAction::of(node.fk_del_action)?,
-                set_on_delete: words(&node.fk_del_set_cols),
+                on_update: ReferentialAction::from_code(node.fk_upd_action)?,
+                on_delete: ReferentialAction::from_code(node.fk_del_action)?,
+                set_on_delete: name_parts(&node.fk_del_set_cols),
                 deferral,
             }),
-            ConstrType::CONSTR_EXCLUSION => Constraint::Exclusion(Box::new(CreateIndex::of_exclusion(node, source)?)),
+            ConstrType::CONSTR_EXCLUSION => Constraint::Exclusion(Box::new(CreateIndex::from_exclusion(node, source)?)),
             ConstrType::CONSTR_NOTNULL => return Err(not_yet("NOT NULL as a table constraint")),
             _ => return Err(not_yet("ENFORCED or NOT ENFORCED")),
         })

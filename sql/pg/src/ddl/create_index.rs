@@ -12,11 +12,11 @@ use super::{
     constraint::Deferral,
     expression::{Expression, ExpressionForm},
     name::RelationName,
-    source::{Source, owned, required},
+    source::{StatementTokens, require_node, to_owned_name},
     storage,
     storage::Parameter,
 };
-use crate::{ddl::policy::words, parse::parsed::parse};
+use crate::{ddl::policy::name_parts, parse::parsed::parse};
 
 /// A CREATE INDEX statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,56 +76,56 @@ pub struct IndexKey {
 impl CreateIndex {
     /// Parses a CREATE INDEX statement that is stored in FlareDB's catalog. Fails with 42601 for a syntax error.
     pub fn parse(definition: &str) -> Result<Self> {
-        let parsed = required(parse(definition)?.pop())?;
-        let Node::IndexStmt(node) = &parsed.node else { return required(None) };
-        Self::read(node, &Source::new(&parsed, "")?)
+        let parsed = require_node(parse(definition)?.pop())?;
+        let Node::IndexStmt(node) = &parsed.node else { return require_node(None) };
+        Self::read(node, &StatementTokens::new(&parsed, "")?)
     }
 
-    pub(super) fn read(node: &IndexStmt, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn read(node: &IndexStmt, source: &StatementTokens<'_>) -> Result<Self> {
         storage::check_tablespace(node.tableSpace.as_deref())?;
-        let table = required(node.relation.as_deref())?;
+        let table = require_node(node.relation.as_deref())?;
         let keys = elements(&node.indexParams).zip(source.items(source.parenthesized(source.at(table.location)).start));
         let predicate = source.text(source.behind(0, token::WHERE)..source.end());
         Ok(CreateIndex {
-            name: owned(&node.idxname),
+            name: to_owned_name(&node.idxname),
             table: source.relation(Some(table))?,
             only: !table.inh,
             unique: node.unique,
             concurrently: node.concurrent,
             if_not_exists: node.if_not_exists,
-            method: required(owned(&node.accessMethod))?,
+            method: require_node(to_owned_name(&node.accessMethod))?,
             keys: keys.map(|(key, tokens)| IndexKey::read(key, tokens, source)).collect::<Result<_>>()?,
-            included: elements(&node.indexIncludingParams).map(included).collect::<Result<_>>()?,
+            included: elements(&node.indexIncludingParams).map(include_column_name).collect::<Result<_>>()?,
             nulls_not_distinct: node.nulls_not_distinct,
-            parameters: storage::parameters(&node.options),
+            parameters: storage::read_parameters(&node.options),
             predicate: node.whereClause.is_some().then(|| predicate.to_owned()),
             exclusion: None,
         })
     }
 
     /// Converts an EXCLUDE constraint.
-    pub(super) fn of_exclusion(node: &Constraint, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn from_exclusion(node: &Constraint, source: &StatementTokens<'_>) -> Result<Self> {
         let list = source.parenthesized(source.at(node.location));
         let (mut keys, mut operators) = (Vec::new(), Vec::new());
         for (element, tokens) in node.exclusions.iter().zip(source.items(list.start)) {
-            let Some(Node::List(pair)) = element else { return required(None) };
-            let [Some(Node::IndexElem(key)), Some(Node::List(operator))] = &pair[..] else { return required(None) };
+            let Some(Node::List(pair)) = element else { return require_node(None) };
+            let [Some(Node::IndexElem(key)), Some(Node::List(operator))] = &pair[..] else { return require_node(None) };
             keys.push(IndexKey::read(key, tokens, source)?);
             operators.push(source.name(operator)?);
         }
         let predicate = || source.text(source.parenthesized(source.behind(list.end, token::WHERE))).to_owned();
         Ok(CreateIndex {
-            name: owned(&node.conname),
+            name: to_owned_name(&node.conname),
             table: RelationName::default(),
             only: false,
             unique: false,
             concurrently: false,
             if_not_exists: false,
-            method: required(owned(&node.access_method))?,
+            method: require_node(to_owned_name(&node.access_method))?,
             keys,
-            included: words(&node.including),
+            included: name_parts(&node.including),
             nulls_not_distinct: false,
-            parameters: storage::parameters(&node.options),
+            parameters: storage::read_parameters(&node.options),
             predicate: node.where_clause.is_some().then(predicate),
             exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred) }),
         })
@@ -135,8 +135,8 @@ impl CreateIndex {
 /// Converts the CREATE INDEX statement of an exclusion constraint's index to the constraint's EXCLUDE clause, with one
 /// of `operators` for each key. Fails with 42601 for a syntax error.
 pub fn exclusion_definition(statement: &str, operators: &[String]) -> Result<String> {
-    let parsed = required(parse(statement)?.pop())?;
-    let source = Source::new(&parsed, "")?;
+    let parsed = require_node(parse(statement)?.pop())?;
+    let source = StatementTokens::new(&parsed, "")?;
     let (method, predicate) = (source.behind(0, token::USING), source.behind(0, token::WHERE));
     let list = source.parenthesized(method);
     let keys = source.items(list.start).zip(operators).map(|(key, name)| format!("{} WITH {name}", source.text(key)));
@@ -153,8 +153,8 @@ pub fn exclusion_definition(statement: &str, operators: &[String]) -> Result<Str
 /// Returns a CREATE INDEX statement with `clause` in place of its WITH clause. `clause` is empty, or starts with a
 /// space. Fails with 42601 for a syntax error.
 pub fn with_index_parameters(statement: &str, clause: &str) -> Result<String> {
-    let parsed = required(parse(statement)?.pop())?;
-    let source = Source::new(&parsed, "")?;
+    let parsed = require_node(parse(statement)?.pop())?;
+    let source = StatementTokens::new(&parsed, "")?;
     let (with, predicate) = (source.behind(0, token::WITH) - 1, source.behind(0, token::WHERE) - 1);
     let (head, tail) = (source.text(0..with.min(predicate)), source.text(predicate..source.end()));
     Ok(format!("{head}{clause} {tail}").trim_end().to_owned())
@@ -175,7 +175,7 @@ impl IndexKey {
         if let ExpressionForm::Column(name) = &self.expr.form { Some(name) } else { None }
     }
 
-    fn read(node: &IndexElem, tokens: Range<usize>, source: &Source<'_>) -> Result<Self> {
+    fn read(node: &IndexElem, tokens: Range<usize>, source: &StatementTokens<'_>) -> Result<Self> {
         let inner = source.parenthesized(tokens.start);
         let of_tokens = |tokens| Expression::new(node.expr.as_ref(), source.text(tokens));
         let mut expr = match &node.name {
@@ -193,7 +193,7 @@ impl IndexKey {
         Ok(IndexKey {
             expr,
             class: source.optional_name(&node.opclass)?,
-            class_parameters: storage::parameters(&node.opclassopts),
+            class_parameters: storage::read_parameters(&node.opclassopts),
             descending,
             nulls_first: match node.nulls_ordering {
                 SortByNulls::SORTBY_NULLS_DEFAULT => descending,
@@ -209,14 +209,14 @@ fn elements(list: &List) -> impl Iterator<Item = &IndexElem> {
 
 /// Returns the name of an INCLUDE column. Fails with 0A000 for an expression, and with 42P17 for clauses that only a
 /// key may have.
-fn included(node: &IndexElem) -> Result<String> {
+fn include_column_name(node: &IndexElem) -> Result<String> {
     let clauses = [
         (!node.collation.is_empty(), "a collation"),
         (!node.opclass.is_empty(), "an operator class"),
         (node.ordering != SortByDir::SORTBY_DEFAULT, "ASC/DESC options"),
         (node.nulls_ordering != SortByNulls::SORTBY_NULLS_DEFAULT, "NULLS FIRST/LAST options"),
     ];
-    match (owned(&node.name), clauses.into_iter().find(|(is_there, _)| *is_there)) {
+    match (to_owned_name(&node.name), clauses.into_iter().find(|(is_there, _)| *is_there)) {
         (None, _) => {
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "expressions are not supported in included columns"))
         }

@@ -9,7 +9,7 @@ use super::{
     column::ColumnDefinition,
     constraint::Constraint,
     name::RelationName,
-    source::{Source, error_at, required},
+    source::{StatementTokens, error_at, require_node},
     storage,
     storage::Parameter,
 };
@@ -90,14 +90,14 @@ impl CreateTable {
         relation: Option<&RangeVar>,
         options: &List,
         on_commit: OnCommitAction,
-        source: &Source<'_>,
+        source: &StatementTokens<'_>,
     ) -> Result<Self> {
-        let persistence = required(relation)?.relpersistence;
+        let persistence = require_node(relation)?.relpersistence;
         Ok(CreateTable {
             name: source.relation(relation)?,
             temporary: persistence == b't',
             unlogged: persistence == b'u',
-            parameters: storage::parameters(options),
+            parameters: storage::read_parameters(options),
             on_commit: match on_commit {
                 OnCommitAction::ONCOMMIT_PRESERVE_ROWS => Some(CommitAction::PreserveRows),
                 OnCommitAction::ONCOMMIT_DELETE_ROWS => Some(CommitAction::DeleteRows),
@@ -108,11 +108,11 @@ impl CreateTable {
         })
     }
 
-    pub(super) fn read(node: &CreateStmt, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn read(node: &CreateStmt, source: &StatementTokens<'_>) -> Result<Self> {
         storage::check_tablespace(node.tablespacename.as_deref())?;
         storage::check_access_method(node.accessMethod.as_deref())?;
         let mut create = Self::empty(node.relation.as_deref(), &node.options, node.oncommit, source)?;
-        check_persistence(required(node.relation.as_deref())?)?;
+        check_persistence(require_node(node.relation.as_deref())?)?;
         create.if_not_exists = node.if_not_exists;
         create.of_type = node.ofTypename.as_deref().map(|type_name| source.name(&type_name.names)).transpose()?;
         create.bound = node.partbound.as_deref().map(|bound| partition_bound(bound, source));
@@ -133,7 +133,9 @@ impl CreateTable {
                     return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, constraint.location));
                 }
                 Node::Constraint(constraint) => create.constraints.push(Constraint::read(constraint, None, source)?),
-                Node::TableLikeClause(clause) => create.likes.push(like(clause, create.columns.len(), source)?),
+                Node::TableLikeClause(clause) => {
+                    create.likes.push(read_like_clause(clause, create.columns.len(), source)?)
+                }
                 Node::RangeVar(parent) => create.parents.push(source.relation(Some(parent))?),
                 _ => return Err(not_yet("this element of CREATE TABLE")),
             }
@@ -154,7 +156,7 @@ fn check_persistence(table: &RangeVar) -> Result<()> {
 }
 
 /// Returns the source text of a partition bound: `FOR VALUES …` or `DEFAULT`.
-pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &Source<'_>) -> String {
+pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &StatementTokens<'_>) -> String {
     if bound.is_default {
         return "DEFAULT".to_owned();
     }
@@ -165,7 +167,7 @@ pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &Source<'_>) -
     format!("FOR VALUES {}", source.text(start..last.end + 1))
 }
 
-fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Result<LikeClause> {
+fn read_like_clause(clause: &TableLikeClause, position: usize, source: &StatementTokens<'_>) -> Result<LikeClause> {
     let includes = |option: TableLikeOption| clause.options & option.0 as u32 != 0;
     Ok(LikeClause {
         table: source.relation(clause.relation.as_deref())?,

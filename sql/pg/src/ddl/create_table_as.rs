@@ -8,11 +8,11 @@ use rupg_sql::{
 
 use super::{
     create_table::CreateTable,
-    source::{Source, required},
+    source::{StatementTokens, require_node},
     storage,
 };
 use crate::{
-    ddl::policy::words,
+    ddl::policy::name_parts,
     parse::{parsed::parse, tokens::Tokens},
 };
 
@@ -32,11 +32,11 @@ pub struct CreateTableAs {
 }
 
 impl CreateTableAs {
-    fn new(into: &IntoClause, query: String, query_at: usize, source: &Source<'_>) -> Result<Self> {
+    fn new(into: &IntoClause, query: String, query_at: usize, source: &StatementTokens<'_>) -> Result<Self> {
         storage::check_tablespace(into.tableSpaceName.as_deref())?;
         storage::check_access_method(into.accessMethod.as_deref())?;
         let table = CreateTable::empty(into.rel.as_deref(), &into.options, into.onCommit, source)?;
-        Ok(CreateTableAs { table, columns: words(&into.colNames), query, query_at, with_data: !into.skipData })
+        Ok(CreateTableAs { table, columns: name_parts(&into.colNames), query, query_at, with_data: !into.skipData })
     }
 
     /// Returns the INSERT that fills `table`, a quoted name. A data-modifying WITH clause is kept at the top level.
@@ -47,14 +47,14 @@ impl CreateTableAs {
             && select.withClause.as_ref().is_some_and(|with| with.ctes.iter().flatten().any(writes))
         {
             let tokens = Tokens::new(&self.query);
-            start = tokens.all.get(tokens.until(0, &["select", "table", "values"])).map_or(0, |main| main.start);
+            start = tokens.all.get(tokens.scan_until(0, &["select", "table", "values"])).map_or(0, |main| main.start);
         }
         let (with, main) = self.query.split_at(start);
         Ok(format!("{with}INSERT INTO {table} {main}"))
     }
 
-    pub(super) fn read(node: &CreateTableAsStmt, source: &Source<'_>) -> Result<Self> {
-        let (into, start) = (required(node.into.as_deref())?, source.behind(0, token::AS));
+    pub(super) fn read(node: &CreateTableAsStmt, source: &StatementTokens<'_>) -> Result<Self> {
+        let (into, start) = (require_node(node.into.as_deref())?, source.behind(0, token::AS));
         let tail: &[u16] =
             if into.skipData { &[token::WITH, token::NO, token::DATA_P] } else { &[token::WITH, token::DATA_P] };
         let tail_at = source.end().saturating_sub(tail.len());
@@ -68,9 +68,9 @@ impl CreateTableAs {
         Ok(create)
     }
 
-    pub(super) fn read_select(into: &IntoClause, source: &Source<'_>) -> Result<Self> {
-        let mut last = source.at(required(into.rel.as_ref())?.location);
-        let first = required((0..last).rfind(|at| source.is_keyword(*at, token::INTO)))?;
+    pub(super) fn read_select(into: &IntoClause, source: &StatementTokens<'_>) -> Result<Self> {
+        let mut last = source.at(require_node(into.rel.as_ref())?.location);
+        let first = require_node((0..last).rfind(|at| source.is_keyword(*at, token::INTO)))?;
         while source.is_sign(last + 1, b'.') {
             last += 2;
         }

@@ -6,7 +6,7 @@ use rupg_sql::nodes::{Node, ObjectType, Str};
 use crate::{
     collation::{DatabaseLocale, LocaleProvider},
     parse::{
-        copy::{CopyOptionValue, option},
+        copy::{CopyOptionValue, read_option},
         parsed::{ParsedStatement, not_yet},
     },
 };
@@ -70,11 +70,11 @@ pub enum DatabaseStatement {
     },
 }
 
-fn text(optional_text: &Option<Str>) -> String {
+fn text_or_empty(optional_text: &Option<Str>) -> String {
     optional_text.as_deref().unwrap_or_default().to_owned()
 }
 
-fn word(node: &Option<Node>) -> String {
+fn string_value(node: &Option<Node>) -> String {
     if let Some(Node::String(name)) = node { name.to_string() } else { String::new() }
 }
 
@@ -83,14 +83,14 @@ impl DatabaseStatement {
     /// for an invalid option, and with 0A000 for an unsupported one.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         Ok(Some(match &statement.node {
-            Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
+            Node::CreatedbStmt(create) => Self::create(text_or_empty(&create.dbname), &create.options)?,
             Node::DropdbStmt(drop) => {
                 let is_force = |node: &Node| matches!(node, Node::DefElem(def_elem) if def_elem.defname.as_deref() == Some("force"));
                 let force = drop.options.iter().flatten().any(is_force);
-                DatabaseStatement::Drop { name: text(&drop.dbname), if_exists: drop.missing_ok, force }
+                DatabaseStatement::Drop { name: text_or_empty(&drop.dbname), if_exists: drop.missing_ok, force }
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DATABASE => {
-                DatabaseStatement::Rename { name: text(&rename.subname), to: text(&rename.newname) }
+                DatabaseStatement::Rename { name: text_or_empty(&rename.subname), to: text_or_empty(&rename.newname) }
             }
             Node::AlterDatabaseStmt(alter) => {
                 if alter.options.iter().flatten().any(|node| is_named(node, "tablespace")) {
@@ -98,16 +98,19 @@ impl DatabaseStatement {
                 }
                 check_connections_allowed(&alter.options)?;
                 DatabaseStatement::Alter {
-                    name: text(&alter.dbname),
-                    is_template: switch(&alter.options, "is_template")?,
+                    name: text_or_empty(&alter.dbname),
+                    is_template: boolean_option(&alter.options, "is_template")?,
                     connection_limit: connection_limit(&alter.options)?,
                 }
             }
             Node::AlterDatabaseRefreshCollStmt(alter) => {
-                DatabaseStatement::RefreshVersion { name: text(&alter.dbname) }
+                DatabaseStatement::RefreshVersion { name: text_or_empty(&alter.dbname) }
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_DATABASE => {
-                DatabaseStatement::Comment { name: word(&comment.object), text: text(&comment.comment) }
+                DatabaseStatement::Comment {
+                    name: string_value(&comment.object),
+                    text: text_or_empty(&comment.comment),
+                }
             }
             _ => return Ok(None),
         }))
@@ -117,16 +120,16 @@ impl DatabaseStatement {
         let (mut owner, mut template, mut encoding) = (None, None, None);
         check_connections_allowed(options)?;
         let mut locale = LocaleOptions::default();
-        for def_elem in options.iter().flatten().filter_map(option) {
+        for def_elem in options.iter().flatten().filter_map(read_option) {
             // DEFAULT is equivalent to omitting the option.
             let value = if let CopyOptionValue::Text(text) = def_elem.value { Some(text) } else { None };
             match def_elem.name.as_str() {
                 "template" => template = value,
                 "encoding" => encoding = value,
-                "locale" => locale.both = value,
+                "locale" => locale.default_locale = value,
                 "lc_collate" => locale.collate = value,
                 "lc_ctype" => locale.ctype = value,
-                "icu_locale" => locale.icu = value,
+                "icu_locale" => locale.icu_locale = value,
                 "locale_provider" => locale.provider = value,
                 "owner" => owner = value,
                 "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections"
@@ -143,7 +146,7 @@ impl DatabaseStatement {
             template,
             encoding,
             locale,
-            is_template: switch(options, "is_template")?.unwrap_or(false),
+            is_template: boolean_option(options, "is_template")?.unwrap_or(false),
             connection_limit: connection_limit(options)?,
         })
     }
@@ -152,11 +155,11 @@ impl DatabaseStatement {
 /// The options of CREATE DATABASE that choose the locale, as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocaleOptions {
-    both: Option<String>,
+    default_locale: Option<String>,
     collate: Option<String>,
     ctype: Option<String>,
     provider: Option<String>,
-    icu: Option<String>,
+    icu_locale: Option<String>,
 }
 
 impl LocaleOptions {
@@ -169,14 +172,15 @@ impl LocaleOptions {
         };
         let provider = self.provider.as_deref().map(provider_named).transpose()?;
         let is_icu = provider.map_or(inherited.icu.is_some(), |provider| provider == LocaleProvider::Icu);
-        let icu = self.icu.clone().or(inherited.icu.filter(|_| is_icu));
+        let icu = self.icu_locale.clone().or(inherited.icu.filter(|_| is_icu));
         match (is_icu, &icu) {
             (true, None) => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),
             (false, Some(_)) => return Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
             _ => {}
         }
-        let chosen =
-            |specific: &Option<String>| specific.clone().or_else(|| self.both.clone()).filter(|name| !name.is_empty());
+        let chosen = |specific: &Option<String>| {
+            specific.clone().or_else(|| self.default_locale.clone()).filter(|name| !name.is_empty())
+        };
         let (collate, ctype) = (chosen(&self.collate), chosen(&self.ctype));
         let locale = DatabaseLocale {
             collate: collate.unwrap_or(inherited.collate),
@@ -203,11 +207,11 @@ fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
 }
 
 /// Returns the boolean option `name` if it is given. Fails with 42601 for a value that is no boolean.
-fn switch(options: &[Option<Node>], name: &str) -> Result<Option<bool>> {
+fn boolean_option(options: &[Option<Node>], name: &str) -> Result<Option<bool>> {
     let Some(Node::DefElem(def_elem)) = options.iter().flatten().find(|node| is_named(node, name)) else {
         return Ok(None);
     };
-    match (&def_elem.arg, word(&def_elem.arg).to_lowercase().as_str()) {
+    match (&def_elem.arg, string_value(&def_elem.arg).to_lowercase().as_str()) {
         (None, _) => Ok(None),
         (Some(Node::Integer(1)), _) | (_, "true" | "on") => Ok(Some(true)),
         (Some(Node::Integer(0)), _) | (_, "false" | "off") => Ok(Some(false)),
@@ -216,7 +220,7 @@ fn switch(options: &[Option<Node>], name: &str) -> Result<Option<bool>> {
 }
 
 fn check_connections_allowed(options: &[Option<Node>]) -> Result<()> {
-    match switch(options, "allow_connections")? {
+    match boolean_option(options, "allow_connections")? {
         Some(false) => Err(not_yet("ALLOW_CONNECTIONS false").with_hint("Use CONNECTION LIMIT 0.")),
         _ => Ok(()),
     }

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{CreateEventTrigStmt, Node, ObjectType};
 
 use super::{
-    policy::{text, words},
+    policy::{name_parts, text_or_empty},
     publication::plain_name,
     tag,
 };
@@ -84,13 +84,15 @@ impl EventTriggerStatement {
     /// filter or tag, and with 0A000 for the tag of a command that does not fire the event.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let (name, action) = match &parsed.node {
-            Node::CreateEventTrigStmt(create) => (text(&create.trigname), creation(create)?),
-            Node::AlterEventTrigStmt(alter) => (text(&alter.trigname), EventTriggerAction::Enable(alter.tgenabled)),
+            Node::CreateEventTrigStmt(create) => (text_or_empty(&create.trigname), read_create_action(create)?),
+            Node::AlterEventTrigStmt(alter) => {
+                (text_or_empty(&alter.trigname), EventTriggerAction::Enable(alter.tgenabled))
+            }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_EVENT_TRIGGER => {
-                (plain_name(&rename.object), EventTriggerAction::Rename(text(&rename.newname)))
+                (plain_name(&rename.object), EventTriggerAction::Rename(text_or_empty(&rename.newname)))
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_EVENT_TRIGGER => {
-                (plain_name(&comment.object), EventTriggerAction::Comment(text(&comment.comment)))
+                (plain_name(&comment.object), EventTriggerAction::Comment(text_or_empty(&comment.comment)))
             }
             _ => return Ok(None),
         };
@@ -107,17 +109,17 @@ impl EventTriggerStatement {
     }
 }
 
-fn creation(create: &CreateEventTrigStmt) -> Result<EventTriggerAction> {
+fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction> {
     use DdlEvent::{CommandEnd, CommandStart, SqlDrop, TableRewrite};
     let syntax = |message: String| Error::new(SqlState::SYNTAX_ERROR, message);
-    let name = text(&create.eventname);
+    let name = text_or_empty(&create.eventname);
     let event = [CommandStart, TableRewrite, SqlDrop, CommandEnd].into_iter().find(|event| event.name() == name);
     let event = event.ok_or_else(|| syntax(format!("unrecognized event name \"{name}\"")))?;
     let mut tags = Vec::new();
     for node in create.whenclause.iter().flatten() {
         let Node::DefElem(filter) = node else { continue };
-        tags = match (text(&filter.defname).as_str(), &filter.arg) {
-            ("tag", Some(Node::List(values))) if tags.is_empty() => words(values),
+        tags = match (text_or_empty(&filter.defname).as_str(), &filter.arg) {
+            ("tag", Some(Node::List(values))) if tags.is_empty() => name_parts(values),
             ("tag", _) => return Err(syntax("filter variable \"tag\" specified more than once".to_owned())),
             (other, _) => return Err(syntax(format!("unrecognized filter variable \"{other}\""))),
         };
@@ -134,5 +136,5 @@ fn creation(create: &CreateEventTrigStmt) -> Result<EventTriggerAction> {
         }
     }
     tags.iter_mut().for_each(|tag| tag.make_ascii_uppercase());
-    Ok(EventTriggerAction::Create { event, tags, function: words(&create.funcname) })
+    Ok(EventTriggerAction::Create { event, tags, function: name_parts(&create.funcname) })
 }

@@ -3,9 +3,9 @@
 use rupg_common::Result;
 use rupg_sql::nodes::{FuncCall, Node};
 
-use super::source::required;
+use super::source::require_node;
 use crate::{
-    ddl::policy::words,
+    ddl::policy::name_parts,
     parse::parsed::{name_of, parse, quoted},
 };
 
@@ -37,7 +37,7 @@ pub enum ExpressionForm {
 
 impl Expression {
     pub(super) fn new(node: Option<&Node>, text: &str) -> Self {
-        Expression { text: text.to_owned(), form: form(node) }
+        Expression { text: text.to_owned(), form: classify_expression(node) }
     }
 
     /// A reference to a column.
@@ -51,18 +51,18 @@ impl Expression {
             Some(Node::SelectStmt(mut select)) => select.targetList.pop().flatten(),
             _ => None,
         };
-        let Some(Node::ResTarget(target)) = target else { return required(None) };
+        let Some(Node::ResTarget(target)) = target else { return require_node(None) };
         Ok(Expression::new(target.val.as_ref(), text))
     }
 }
 
-fn form(node: Option<&Node>) -> ExpressionForm {
+fn classify_expression(node: Option<&Node>) -> ExpressionForm {
     match node {
         Some(Node::A_Const(constant)) if constant.isnull => ExpressionForm::Null,
         Some(Node::ColumnRef(column)) if let [Some(Node::String(name))] = &column.fields[..] => {
             ExpressionForm::Column(name.to_string())
         }
-        Some(Node::TypeCast(cast)) => match form(cast.arg.as_ref()) {
+        Some(Node::TypeCast(cast)) => match classify_expression(cast.arg.as_ref()) {
             ExpressionForm::Null => ExpressionForm::Null,
             ExpressionForm::Column(name) => ExpressionForm::ColumnCast(name),
             _ => ExpressionForm::Other,
@@ -75,7 +75,7 @@ fn form(node: Option<&Node>) -> ExpressionForm {
 
 fn sequence_of(call: &FuncCall) -> Option<String> {
     let is_plain = call.over.is_none() && call.agg_filter.is_none() && call.agg_order.is_empty() && !call.agg_distinct;
-    let name = words(&call.funcname);
+    let name = name_parts(&call.funcname);
     let [Some(argument)] = &call.args[..] else { return None };
     string_constant(argument).filter(|_| is_plain && (name == ["nextval"] || name == ["pg_catalog", "nextval"]))
 }

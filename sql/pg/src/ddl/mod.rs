@@ -54,7 +54,7 @@ pub use self::{
     tag::DropOfNothing,
 };
 use crate::parse::parsed::ParsedStatement;
-use source::Source;
+use source::StatementTokens;
 
 /// A DDL, LOCK or SET CONSTRAINTS statement.
 #[derive(Clone, Debug)]
@@ -168,7 +168,7 @@ impl Utility {
     /// Fails with 0A000 for a statement or clause that FlareDB lacks, and with 42601 or another code for contradictory
     /// clauses.
     pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {
-        let source = &Source::new(parsed, database)?;
+        let source = &StatementTokens::new(parsed, database)?;
         let ddl = |ddl| Utility::Ddl(Box::new(ddl));
         Ok(Some(match &parsed.node {
             Node::CreateStmt(create) => ddl(Ddl::CreateTable(CreateTable::read(create, source)?)),
@@ -176,7 +176,7 @@ impl Utility {
             Node::CreateSeqStmt(create) => ddl(Ddl::CreateSequence(CreateSequence::read(create, source)?)),
             Node::AlterSeqStmt(alter) => ddl(Ddl::AlterSequence(AlterSequence::read(alter, source)?)),
             Node::TruncateStmt(truncate) => ddl(Ddl::Truncate(Truncate {
-                tables: targets(&truncate.relations, source)?,
+                tables: table_targets(&truncate.relations, source)?,
                 restart_identity: truncate.restart_seqs,
                 cascade: truncate.behavior == DropBehavior::DROP_CASCADE,
             })),
@@ -194,24 +194,25 @@ impl Utility {
                 with_data: !refresh.skipData,
             }),
             Node::LockStmt(lock) => Utility::Lock(Lock {
-                tables: targets(&lock.relations, source)?,
+                tables: table_targets(&lock.relations, source)?,
                 mode: lock.mode.clamp(1, 8) as usize - 1,
                 nowait: lock.nowait,
             }),
             Node::ConstraintsSetStmt(set) => {
-                let names = Vec::from_iter(targets(&set.constraints, source)?.into_iter().map(|target| target.name));
+                let names =
+                    Vec::from_iter(table_targets(&set.constraints, source)?.into_iter().map(|target| target.name));
                 let names = (!names.is_empty()).then_some(names);
                 Utility::SetConstraints(SetConstraints { names, deferred: set.deferred })
             }
-            node => match AlterTable::read(node, source)? {
+            node => match AlterTable::from_node(node, source)? {
                 Some(alter) => ddl(Ddl::AlterTable(alter)),
-                None => return Ok(tag::of_definition(node)?.map(Utility::Define)),
+                None => return Ok(tag::ddl_tag(node)?.map(Utility::Define)),
             },
         }))
     }
 }
 
-fn targets(relations: &List, source: &Source<'_>) -> Result<Vec<TableTarget>> {
+fn table_targets(relations: &List, source: &StatementTokens<'_>) -> Result<Vec<TableTarget>> {
     let target = |node: &Node| {
         let Node::RangeVar(relation) = node else { return None };
         Some(source.relation(Some(relation)).map(|name| TableTarget { name, only: !relation.inh }))

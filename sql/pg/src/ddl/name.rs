@@ -5,9 +5,9 @@ use std::fmt;
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{self, List, Node, RangeVar};
 
-use super::source::{Source, error_at, owned, required};
+use super::source::{StatementTokens, error_at, require_node, to_owned_name};
 use crate::{
-    ddl::policy::words,
+    ddl::policy::name_parts,
     parse::parsed::{TableName, quoted},
 };
 
@@ -60,17 +60,20 @@ pub enum TypeName {
     Resolved(u32, i32),
 }
 
-fn other_database(name: &str) -> Error {
+fn cross_database_error(name: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cross-database references are not implemented: {name}"))
 }
 
-impl Source<'_> {
+impl StatementTokens<'_> {
     /// Converts a relation's name. Fails with 0A000 if it names another database.
     pub fn relation(&self, relation: Option<&RangeVar>) -> Result<RelationName> {
-        let relation = required(relation)?;
-        let name = RelationName { schema: owned(&relation.schemaname), name: required(owned(&relation.relname))? };
+        let relation = require_node(relation)?;
+        let name = RelationName {
+            schema: to_owned_name(&relation.schemaname),
+            name: require_node(to_owned_name(&relation.relname))?,
+        };
         match relation.catalogname.as_deref().filter(|database| *database != self.database) {
-            Some(database) => Err(other_database(&format!("\"{database}.{}\"", name.shown()))),
+            Some(database) => Err(cross_database_error(&format!("\"{database}.{}\"", name.shown()))),
             None => Ok(name),
         }
     }
@@ -78,9 +81,9 @@ impl Source<'_> {
     /// Converts a dotted name from its list of parts. Fails with 0A000 for another database, and with 42601 for more
     /// than three parts.
     pub fn name(&self, parts: &[Option<Node>]) -> Result<RelationName> {
-        match &words(parts)[..] {
+        match &name_parts(parts)[..] {
             [name] => Ok(RelationName { schema: None, name: name.clone() }),
-            all @ [database, _, _] if database != self.database => Err(other_database(&all.join("."))),
+            all @ [database, _, _] if database != self.database => Err(cross_database_error(&all.join("."))),
             [schema, name] | [_, schema, name] => Ok(RelationName::qualified(schema, name)),
             all => {
                 let message = format!("improper qualified name (too many dotted names): {}", all.join("."));

@@ -59,22 +59,22 @@ pub struct PolicyClauses {
     pub check: Option<String>,
 }
 
-pub(crate) fn text(optional_text: &Option<Str>) -> String {
+pub(crate) fn text_or_empty(optional_text: &Option<Str>) -> String {
     optional_text.as_deref().unwrap_or_default().to_owned()
 }
 
 pub(crate) fn table_name(relation: &RangeVar) -> TableName {
-    (relation.schemaname.as_deref().map(str::to_owned), text(&relation.relname))
+    (relation.schemaname.as_deref().map(str::to_owned), text_or_empty(&relation.relname))
 }
 
-pub(crate) fn words(list: &[Option<Node>]) -> Vec<String> {
+pub(crate) fn name_parts(list: &[Option<Node>]) -> Vec<String> {
     let word = |node: &Node| if let Node::String(word) = node { Some(word.to_string()) } else { None };
     list.iter().flatten().filter_map(word).collect()
 }
 
 impl PolicyStatement {
     /// Converts a parsed statement, or returns `None` if it is not about a policy.
-    pub(crate) fn of(parsed: &ParsedStatement) -> Option<Self> {
+    pub(crate) fn from_parsed(parsed: &ParsedStatement) -> Option<Self> {
         let clauses = |roles: &[Option<Node>]| {
             let [using, check] = [token::USING, token::CHECK].map(|word| parenthesized_after(parsed.text(), word));
             PolicyClauses { roles: role_names(roles), using, check }
@@ -94,27 +94,27 @@ impl PolicyStatement {
                 (&alter.policy_name, &alter.table, PolicyAction::Alter(clauses(&alter.roles)))
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_POLICY => {
-                (&rename.subname, &rename.relation, PolicyAction::Rename(text(&rename.newname)))
+                (&rename.subname, &rename.relation, PolicyAction::Rename(text_or_empty(&rename.newname)))
             }
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_POLICY => {
                 let DropStmt { objects, missing_ok, .. } = &**drop;
-                return Self::listed(objects.first()?, PolicyAction::Drop { if_exists: *missing_ok });
+                return Self::from_name_list(objects.first()?, PolicyAction::Drop { if_exists: *missing_ok });
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_POLICY => {
-                return Self::listed(
+                return Self::from_name_list(
                     &comment.object,
                     PolicyAction::Comment(comment.comment.as_deref().map(str::to_owned)),
                 );
             }
             _ => return None,
         };
-        Some(PolicyStatement { name: text(name), table: table_name(table.as_deref()?), action })
+        Some(PolicyStatement { name: text_or_empty(name), table: table_name(table.as_deref()?), action })
     }
 
     /// Builds the statement from `object`, a list of the optional schema, the table and the policy name.
-    fn listed(object: &Option<Node>, action: PolicyAction) -> Option<Self> {
+    fn from_name_list(object: &Option<Node>, action: PolicyAction) -> Option<Self> {
         let Some(Node::List(list)) = object else { return None };
-        let mut words = words(list);
+        let mut words = name_parts(list);
         let (name, table) = (words.pop()?, words.pop()?);
         Some(PolicyStatement { name, table: (words.pop(), table), action })
     }

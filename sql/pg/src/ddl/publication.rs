@@ -8,8 +8,8 @@ use rupg_sql::{
 
 use super::{
     name::RelationName,
-    policy::{text, words},
-    source::{Source, error_at, required},
+    policy::{name_parts, text_or_empty},
+    source::{StatementTokens, error_at, require_node},
 };
 use crate::parse::parsed::ParsedStatement;
 
@@ -91,30 +91,34 @@ impl PublicationStatement {
     /// Converts a parsed statement of a session in `database`, or returns `None` if it is of another kind. Fails with
     /// 42601 for invalid parameters, and for the clauses of later PostgreSQL versions.
     pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {
-        let members = |list: &List| MemberList::read(list, &Source::new(parsed, database)?);
+        let members = |list: &List| MemberList::read(list, &StatementTokens::new(parsed, database)?);
         let (name, action) = match &parsed.node {
-            Node::CreatePublicationStmt(create) if create.for_all_sequences => return Err(later_syntax("SEQUENCES")),
+            Node::CreatePublicationStmt(create) if create.for_all_sequences => {
+                return Err(newer_syntax_error("SEQUENCES"));
+            }
             Node::CreatePublicationStmt(create) => {
                 let members = Some(members(&create.pubobjects)?).filter(|_| !create.for_all_tables);
-                (text(&create.pubname), PublicationAction::Create(members, parameters(&create.options)?))
+                (text_or_empty(&create.pubname), PublicationAction::Create(members, read_parameters(&create.options)?))
             }
             Node::AlterPublicationStmt(alter) if alter.for_all_tables || alter.for_all_sequences => {
-                return Err(later_syntax("ALL"));
+                return Err(newer_syntax_error("ALL"));
             }
             Node::AlterPublicationStmt(alter) => {
                 let action = match alter.action {
-                    _ if !alter.options.is_empty() => PublicationAction::SetParameters(parameters(&alter.options)?),
+                    _ if !alter.options.is_empty() => {
+                        PublicationAction::SetParameters(read_parameters(&alter.options)?)
+                    }
                     AlterPublicationAction::AP_AddObjects => PublicationAction::Add(members(&alter.pubobjects)?),
                     AlterPublicationAction::AP_DropObjects => PublicationAction::Drop(members(&alter.pubobjects)?),
                     _ => PublicationAction::Set(members(&alter.pubobjects)?),
                 };
-                (text(&alter.pubname), action)
+                (text_or_empty(&alter.pubname), action)
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_PUBLICATION => {
-                (plain_name(&rename.object), PublicationAction::Rename(text(&rename.newname)))
+                (plain_name(&rename.object), PublicationAction::Rename(text_or_empty(&rename.newname)))
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_PUBLICATION => {
-                (plain_name(&comment.object), PublicationAction::Comment(text(&comment.comment)))
+                (plain_name(&comment.object), PublicationAction::Comment(text_or_empty(&comment.comment)))
             }
             _ => return Ok(None),
         };
@@ -133,31 +137,31 @@ impl PublicationStatement {
 
 /// Returns the name of an object that is in no schema.
 pub(super) fn plain_name(object: &Option<Node>) -> String {
-    words(std::slice::from_ref(object)).concat()
+    name_parts(std::slice::from_ref(object)).concat()
 }
 
-pub(super) fn syntax(message: String) -> Error {
+pub(super) fn syntax_error(message: String) -> Error {
     Error::new(SqlState::SYNTAX_ERROR, message)
 }
 
-pub(super) fn later_syntax(keyword: &str) -> Error {
-    syntax(format!("syntax error at or near \"{keyword}\""))
+pub(super) fn newer_syntax_error(keyword: &str) -> Error {
+    syntax_error(format!("syntax error at or near \"{keyword}\""))
 }
 
 impl MemberList {
-    fn read(list: &List, source: &Source<'_>) -> Result<Self> {
+    fn read(list: &List, source: &StatementTokens<'_>) -> Result<Self> {
         let mut members = MemberList::default();
         for node in list.iter().flatten() {
             let Node::PublicationObjSpec(member) = node else { continue };
             match (member.pubobjtype, member.pubtable.as_deref()) {
                 (PublicationObjSpecType::PUBLICATIONOBJ_TABLES_IN_SCHEMA, _) => {
-                    members.schemas.push(Some(text(&member.name)));
+                    members.schemas.push(Some(text_or_empty(&member.name)));
                 }
                 (PublicationObjSpecType::PUBLICATIONOBJ_TABLES_IN_CUR_SCHEMA, _) => members.schemas.push(None),
                 (PublicationObjSpecType::PUBLICATIONOBJ_TABLE, Some(table)) => {
                     members.tables.push(TableClause::read(table, source)?);
                 }
-                _ => return Err(later_syntax("EXCEPT")),
+                _ => return Err(newer_syntax_error("EXCEPT")),
             }
         }
         Ok(members)
@@ -165,8 +169,8 @@ impl MemberList {
 }
 
 impl TableClause {
-    fn read(table: &PublicationTable, source: &Source<'_>) -> Result<Self> {
-        let relation = required(table.relation.as_deref())?;
+    fn read(table: &PublicationTable, source: &StatementTokens<'_>) -> Result<Self> {
+        let relation = require_node(table.relation.as_deref())?;
         let filter = table.whereClause.as_ref().map(|node| {
             let keyword = (source.at(relation.location)..source.end()).find(|at| source.is_keyword(*at, token::WHERE));
             let tokens = source.parenthesized(keyword.unwrap_or(source.end()));
@@ -177,41 +181,42 @@ impl TableClause {
             }
         });
         let name = source.relation(Some(relation))?;
-        Ok(TableClause { name, only: !relation.inh, columns: words(&table.columns), filter })
+        Ok(TableClause { name, only: !relation.inh, columns: name_parts(&table.columns), filter })
     }
 }
 
 /// Returns the value of a parameter as text, or `None` if it has no value.
-pub(super) fn value(option: &DefElem) -> Option<String> {
+pub(super) fn option_text(option: &DefElem) -> Option<String> {
     match option.arg.as_ref()? {
         Node::String(word) | Node::Float(word) => Some(word.to_string()),
         Node::Integer(number) => Some(number.to_string()),
         Node::Boolean(truth) => Some(truth.to_string()),
-        Node::TypeName(name) => Some(words(&name.names).join(".")),
+        Node::TypeName(name) => Some(name_parts(&name.names).join(".")),
         _ => Some(String::new()),
     }
 }
 
 /// Returns the value of a Boolean parameter, which is true if it has none.
-pub(super) fn boolean(option: &DefElem) -> Result<bool> {
-    match value(option).map(|word| word.to_ascii_lowercase()).as_deref() {
+pub(super) fn boolean_option(option: &DefElem) -> Result<bool> {
+    match option_text(option).map(|word| word.to_ascii_lowercase()).as_deref() {
         None | Some("true" | "on" | "1") => Ok(true),
         Some("false" | "off" | "0") => Ok(false),
-        Some(_) => Err(syntax(format!("{} requires a Boolean value", text(&option.defname)))),
+        Some(_) => Err(syntax_error(format!("{} requires a Boolean value", text_or_empty(&option.defname)))),
     }
 }
 
-fn parameters(options: &List) -> Result<PublicationParameters> {
+fn read_parameters(options: &List) -> Result<PublicationParameters> {
     let mut parameters = PublicationParameters::default();
     for node in options.iter().flatten() {
         let Node::DefElem(option) = node else { continue };
         let is_repeated = match option.defname.as_deref().unwrap_or_default() {
             "publish" => {
-                let list = value(option).ok_or_else(|| syntax("publish requires a parameter".to_owned()))?;
-                parameters.publish.replace(operations(&list)?).is_some()
+                let list =
+                    option_text(option).ok_or_else(|| syntax_error("publish requires a parameter".to_owned()))?;
+                parameters.publish.replace(parse_publish_option(&list)?).is_some()
             }
-            "publish_via_partition_root" => parameters.via_root.replace(boolean(option)?).is_some(),
-            name => return Err(syntax(format!("unrecognized publication parameter: \"{name}\""))),
+            "publish_via_partition_root" => parameters.via_root.replace(boolean_option(option)?).is_some(),
+            name => return Err(syntax_error(format!("unrecognized publication parameter: \"{name}\""))),
         };
         if is_repeated {
             return Err(error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", option.location));
@@ -221,16 +226,16 @@ fn parameters(options: &List) -> Result<PublicationParameters> {
 }
 
 /// Parses the value of `publish` into one flag for each of [`OPERATIONS`].
-fn operations(list: &str) -> Result<[bool; 4]> {
+fn parse_publish_option(list: &str) -> Result<[bool; 4]> {
     let mut flags = [false; 4];
     for item in list.split(',').map(str::trim).filter(|_| !list.trim().is_empty()) {
         let unquoted = item.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         if unquoted.is_none() && (item.is_empty() || item.contains(char::is_whitespace)) {
-            return Err(syntax("invalid list syntax for \"publish\" option".to_owned()));
+            return Err(syntax_error("invalid list syntax for \"publish\" option".to_owned()));
         }
         let name = unquoted.map_or_else(|| item.to_ascii_lowercase(), str::to_owned);
         let at = OPERATIONS.iter().position(|operation| *operation == name);
-        let unknown = || syntax(format!("unrecognized value for publication option \"publish\": \"{name}\""));
+        let unknown = || syntax_error(format!("unrecognized value for publication option \"publish\": \"{name}\""));
         flags[at.ok_or_else(unknown)?] = true;
     }
     Ok(flags)
@@ -238,12 +243,12 @@ fn operations(list: &str) -> Result<[bool; 4]> {
 
 #[cfg(test)]
 mod tests {
-    use super::operations;
+    use super::parse_publish_option;
 
     #[test]
     fn publish_is_a_list_of_identifiers() {
-        assert_eq!(operations(" ").ok(), Some([false; 4]));
-        assert_eq!(operations("Update , \"truncate\"").ok(), Some([false, true, false, true]));
-        assert!(["insert,", "insert update", "\"Insert\""].iter().all(|list| operations(list).is_err()));
+        assert_eq!(parse_publish_option(" ").ok(), Some([false; 4]));
+        assert_eq!(parse_publish_option("Update , \"truncate\"").ok(), Some([false, true, false, true]));
+        assert!(["insert,", "insert update", "\"Insert\""].iter().all(|list| parse_publish_option(list).is_err()));
     }
 }

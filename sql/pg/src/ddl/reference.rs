@@ -2,7 +2,7 @@
 
 use rupg_sql::nodes::{Node, ObjectType as O, RangeVar, TypeName};
 
-use super::policy::words;
+use super::policy::name_parts;
 use crate::parse::parsed::quoted;
 
 /// The grammar's kinds of objects, each with its [`ObjectReference::kind`].
@@ -63,14 +63,14 @@ pub struct ObjectReference {
 
 /// Returns a type's name in SQL, without its modifiers.
 pub(super) fn type_text(name: &TypeName) -> String {
-    format!("{}{}", dotted(&name.names), if name.arrayBounds.is_empty() { "" } else { "[]" })
+    format!("{}{}", dotted_name(&name.names), if name.arrayBounds.is_empty() { "" } else { "[]" })
 }
 
-fn dotted(parts: &[Option<Node>]) -> String {
-    Vec::from_iter(words(parts).iter().map(|part| quoted(part))).join(".")
+fn dotted_name(parts: &[Option<Node>]) -> String {
+    Vec::from_iter(name_parts(parts).iter().map(|part| quoted(part))).join(".")
 }
 
-fn argument(node: &Node) -> Option<String> {
+fn argument_text(node: &Node) -> Option<String> {
     match node {
         Node::TypeName(name) => Some(type_text(name)),
         Node::String(name) => Some(name.to_string()),
@@ -85,20 +85,22 @@ impl ObjectReference {
     }
 
     /// Converts the name that DROP, COMMENT or ALTER gives for an object of this kind.
-    pub(super) fn of(kind: O, node: &Node) -> Option<Self> {
+    pub(super) fn from_node(kind: O, node: &Node) -> Option<Self> {
         let is_type = matches!(kind, O::OBJECT_TYPE | O::OBJECT_DOMAIN);
         let (names, arguments) = match node {
             Node::String(name) | Node::Float(name) => (vec![name.to_string()], None),
             Node::Integer(oid) => (vec![oid.to_string()], None),
             Node::TypeName(name) => (vec![type_text(name)], None),
             Node::ObjectWithArgs(routine) => {
-                let types = Vec::from_iter(routine.objargs.iter().flatten().filter_map(argument));
-                (words(&routine.objname), (!routine.args_unspecified).then_some(types))
+                let types = Vec::from_iter(routine.objargs.iter().flatten().filter_map(argument_text));
+                (name_parts(&routine.objname), (!routine.args_unspecified).then_some(types))
             }
             Node::List(parts) => match &parts[..] {
-                [Some(Node::TypeName(first)), Some(second)] => (vec![type_text(first)], Some(vec![argument(second)?])),
-                _ if is_type => (vec![dotted(parts)], None),
-                _ => (words(parts), None),
+                [Some(Node::TypeName(first)), Some(second)] => {
+                    (vec![type_text(first)], Some(vec![argument_text(second)?]))
+                }
+                _ if is_type => (vec![dotted_name(parts)], None),
+                _ => (name_parts(parts), None),
             },
             _ => return None,
         };

@@ -211,16 +211,16 @@ impl RoleStatement {
                 RoleStatement::Drop { roles, if_exists: drop.missing_ok }
             }
             Node::GrantRoleStmt(grant) => RoleStatement::Membership(
-                MembershipChange::of(grant)?,
+                MembershipChange::from_grant(grant)?,
                 if grant.is_grant { "GRANT ROLE" } else { "REVOKE ROLE" },
             ),
             Node::AlterRoleSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };
                 let (role, database) =
                     (alter.role.as_deref().map(role_name), alter.database.as_deref().map(str::to_owned));
-                RoleStatement::Set { role, database, assignment: Assignment::of(set)?, tag: "ALTER ROLE" }
+                RoleStatement::Set { role, database, assignment: Assignment::from_node(set)?, tag: "ALTER ROLE" }
             }
-            Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::of).transpose()? {
+            Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::from_node).transpose()? {
                 Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
                 Some(Assignment { name: Some(name), value }) => RoleStatement::SystemSetting { name, value },
                 _ => RoleStatement::ResetSystemSettings,
@@ -228,7 +228,12 @@ impl RoleStatement {
             Node::AlterDatabaseSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };
                 let database = Some(text_of(&alter.dbname));
-                RoleStatement::Set { role: None, database, assignment: Assignment::of(set)?, tag: "ALTER DATABASE" }
+                RoleStatement::Set {
+                    role: None,
+                    database,
+                    assignment: Assignment::from_node(set)?,
+                    tag: "ALTER DATABASE",
+                }
             }
             _ => return Ok(None),
         }))
@@ -236,7 +241,7 @@ impl RoleStatement {
 }
 
 impl MembershipChange {
-    fn of(grant: &GrantRoleStmt) -> Result<Self> {
+    fn from_grant(grant: &GrantRoleStmt) -> Result<Self> {
         let role = |node: &Node| match node {
             Node::AccessPriv(role) if role.cols.is_empty() => {
                 Ok(RoleName::Named(role.priv_name.as_deref().unwrap_or_default().to_owned()))
@@ -249,7 +254,7 @@ impl MembershipChange {
         // The rupg library's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
         let is_admin = |node: &Node| matches!(node, Node::DefElem(text_of) if text_of.defname.as_deref() == Some("admin") && text_of.arg == Some(Node::Boolean(grant.is_grant)));
         if !grant.opt.iter().flatten().all(is_admin) {
-            return Err(missing("an option of a membership other than ADMIN OPTION"));
+            return Err(unsupported_error("an option of a membership other than ADMIN OPTION"));
         }
         Ok(MembershipChange {
             grants: grant.is_grant,
@@ -295,7 +300,7 @@ impl RoleOptions {
                 "addroleto" => options.member_of = roles,
                 "rolemembers" => options.members = roles,
                 "adminmembers" => options.admins = roles,
-                _ => return Err(missing(&format!("the option {name} of a role"))),
+                _ => return Err(unsupported_error(&format!("the option {name} of a role"))),
             }
         }
         Ok(options)
@@ -317,7 +322,7 @@ pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
     }
 }
 
-fn missing(description: &str) -> Error {
+fn unsupported_error(description: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
 }
 

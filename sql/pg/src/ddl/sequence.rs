@@ -5,7 +5,7 @@ use rupg_sql::nodes::{AlterSeqStmt, CreateSeqStmt, List, Node};
 
 use super::{
     name::{RelationName, TypeName},
-    source::{Source, error_at, required},
+    source::{StatementTokens, error_at, require_node},
 };
 use crate::parse::parsed::not_yet;
 
@@ -63,8 +63,8 @@ pub struct SequenceOptions {
 }
 
 impl CreateSequence {
-    pub(super) fn read(node: &CreateSeqStmt, source: &Source<'_>) -> Result<Self> {
-        let persistence = required(node.sequence.as_ref())?.relpersistence;
+    pub(super) fn read(node: &CreateSeqStmt, source: &StatementTokens<'_>) -> Result<Self> {
+        let persistence = require_node(node.sequence.as_ref())?.relpersistence;
         let options = SequenceOptions::read(&node.options, false, source)?;
         Ok(CreateSequence {
             name: source.relation(node.sequence.as_deref())?,
@@ -76,7 +76,7 @@ impl CreateSequence {
 }
 
 impl AlterSequence {
-    pub(super) fn read(node: &AlterSeqStmt, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn read(node: &AlterSeqStmt, source: &StatementTokens<'_>) -> Result<Self> {
         let options = SequenceOptions::read(&node.options, false, source)?;
         Ok(AlterSequence { name: source.relation(node.sequence.as_deref())?, if_exists: node.missing_ok, options })
     }
@@ -84,13 +84,13 @@ impl AlterSequence {
 
 impl SequenceOptions {
     /// Reads the options of a new identity column, whose sequence has the column's type.
-    pub(super) fn of_identity(list: &List, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn read_for_identity(list: &List, source: &StatementTokens<'_>) -> Result<Self> {
         Self::read(list, true, source)
     }
 
     /// Reads sequence options. Fails with 42601 for a repeated or misplaced option, and with 22P02 or 22003 for a
     /// number that is not a bigint.
-    pub(super) fn read(list: &List, is_new_identity: bool, source: &Source<'_>) -> Result<Self> {
+    pub(super) fn read(list: &List, is_new_identity: bool, source: &StatementTokens<'_>) -> Result<Self> {
         let (mut options, mut seen) = (SequenceOptions::default(), Vec::from_iter(is_new_identity.then_some("as")));
         for node in list.iter().flatten() {
             let Node::DefElem(option) = node else { continue };
@@ -115,7 +115,7 @@ impl SequenceOptions {
                 ("cycle", Some(Node::Boolean(cycles))) => options.cycle = Some(*cycles),
                 ("generated", _) => options.always = Some(number == Some(b'a'.into())),
                 ("owned_by", _) if is_new_identity => return Err(not_yet("OWNED BY of an identity column")),
-                ("owned_by", Some(Node::List(parts))) => options.owner = Some(owner(parts, source)?),
+                ("owned_by", Some(Node::List(parts))) => options.owner = Some(read_owned_by(parts, source)?),
                 ("sequence_name", Some(Node::List(parts))) if is_new_identity => {
                     options.name = Some(source.name(parts)?)
                 }
@@ -130,7 +130,7 @@ impl SequenceOptions {
     }
 }
 
-fn owner(parts: &List, source: &Source<'_>) -> Result<Option<(RelationName, String)>> {
+fn read_owned_by(parts: &List, source: &StatementTokens<'_>) -> Result<Option<(RelationName, String)>> {
     match &parts[..] {
         [Some(Node::String(word))] if &**word == "none" => Ok(None),
         [table @ .., Some(Node::String(column))] if !table.is_empty() => {

@@ -16,14 +16,14 @@ struct Token {
 
 /// The tokens of a statement. Methods take and return token indexes. A search that finds nothing returns the index one
 /// past the last token.
-pub(super) struct Source<'a> {
+pub(super) struct StatementTokens<'a> {
     text: &'a str,
     tokens: Vec<Token>,
     /// The current database, which is the only one that may qualify a name.
     pub database: &'a str,
 }
 
-impl<'a> Source<'a> {
+impl<'a> StatementTokens<'a> {
     pub fn new(parsed: &'a ParsedStatement, database: &'a str) -> Result<Self> {
         let (text, range) = parsed.source();
         let (mut lexer, mut tokens, mut depth) = (Lexer::new(&text[range.clone()]), Vec::new(), 0usize);
@@ -33,7 +33,7 @@ impl<'a> Source<'a> {
             tokens.push(Token { kind: token.kind, bytes: range.start + token.start..range.start + token.end, depth });
             depth += usize::from(is_one_of(b"(["));
         }
-        Ok(Source { text, tokens, database })
+        Ok(StatementTokens { text, tokens, database })
     }
 
     /// The number of tokens.
@@ -108,10 +108,10 @@ pub(super) fn error_at(state: SqlState, message: impl Into<String>, location: i3
 }
 
 /// Unwraps a node that the grammar always sets. Returns an internal error if it is missing.
-pub(super) fn required<T>(node: Option<T>) -> Result<T> {
+pub(super) fn require_node<T>(node: Option<T>) -> Result<T> {
     node.ok_or_else(|| Error::internal("the parse tree lacks a node"))
 }
 
-pub(super) fn owned(name: &Option<Str>) -> Option<String> {
+pub(super) fn to_owned_name(name: &Option<Str>) -> Option<String> {
     name.as_deref().map(str::to_owned)
 }

@@ -3,13 +3,13 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{List, Node};
 
-use crate::ddl::policy::words;
+use crate::ddl::policy::name_parts;
 
 /// The name of a storage parameter, and its value. RESET has no value.
 pub type Parameter = (String, Option<String>);
 
 /// Converts the parameter list of WITH or SET. A parameter without a value gets `true`.
-pub(super) fn parameters(list: &List) -> Vec<Parameter> {
+pub(super) fn read_parameters(list: &List) -> Vec<Parameter> {
     let parameter = |node: &Node| {
         let Node::DefElem(option) = node else { return None };
         let value = match &option.arg {
@@ -17,8 +17,8 @@ pub(super) fn parameters(list: &List) -> Vec<Parameter> {
             Some(Node::Boolean(truth)) => truth.to_string(),
             Some(Node::Float(text) | Node::String(text)) => text.to_string(),
             // The grammar reads an unreserved word such as `off` as a type.
-            Some(Node::TypeName(word)) => words(&word.names).join("."),
-            Some(Node::List(operator)) => words(operator).join("."),
+            Some(Node::TypeName(word)) => name_parts(&word.names).join("."),
+            Some(Node::List(operator)) => name_parts(operator).join("."),
             _ => "true".to_owned(),
         };
         let name = Vec::from_iter(option.defnamespace.as_deref().into_iter().chain(option.defname.as_deref()));
@@ -28,11 +28,11 @@ pub(super) fn parameters(list: &List) -> Vec<Parameter> {
 }
 
 /// Converts the parameter list of RESET. Fails with 42601 if it has values.
-pub(super) fn reset_parameters(list: &List) -> Result<Vec<Parameter>> {
+pub(super) fn read_reset_parameters(list: &List) -> Result<Vec<Parameter>> {
     if list.iter().any(|node| matches!(node, Some(Node::DefElem(option)) if option.arg.is_some())) {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "RESET must not include values for parameters"));
     }
-    Ok(parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
+    Ok(read_parameters(list).into_iter().map(|(name, _)| (name, None)).collect())
 }
 
 /// Accepts only the default tablespace. Fails with 42704 for an unknown one, and with 22023 for `pg_global`.
@@ -57,7 +57,7 @@ pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
 
 /// Returns the `attcompression` of a compression method, or `None` for the default. Fails with 22023 for an unknown
 /// method.
-pub(super) fn compression(name: Option<&str>) -> Result<Option<String>> {
+pub(super) fn compression_code(name: Option<&str>) -> Result<Option<String>> {
     match name {
         None | Some("default") => Ok(None),
         Some("pglz") => Ok(Some("p".to_owned())),

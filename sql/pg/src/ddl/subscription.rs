@@ -6,8 +6,8 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{AlterSubscriptionStmt, AlterSubscriptionType, DefElem, List, Node, ObjectType};
 
 use super::{
-    policy::{text, words},
-    publication::{boolean, later_syntax, plain_name, syntax, value},
+    policy::{name_parts, text_or_empty},
+    publication::{boolean_option, newer_syntax_error, option_text, plain_name, syntax_error},
     source::error_at,
 };
 use crate::parse::parsed::{ParsedStatement, not_yet};
@@ -107,22 +107,24 @@ impl SubscriptionStatement {
     /// and for the clauses of later PostgreSQL versions, and with 0A000 for `two_phase`.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let (name, action) = match &parsed.node {
-            Node::CreateSubscriptionStmt(create) if create.servername.is_some() => return Err(later_syntax("SERVER")),
+            Node::CreateSubscriptionStmt(create) if create.servername.is_some() => {
+                return Err(newer_syntax_error("SERVER"));
+            }
             Node::CreateSubscriptionStmt(create) => {
                 let options = read_options(&create.options, &[STORED_OPTIONS, CREATION_OPTIONS].concat())?;
-                let (connection, publications) = (text(&create.conninfo), words(&create.publication));
-                let options = options.for_creation()?;
-                (text(&create.subname), SubscriptionAction::Create { connection, publications, options })
+                let (connection, publications) = (text_or_empty(&create.conninfo), name_parts(&create.publication));
+                let options = options.resolve_for_create()?;
+                (text_or_empty(&create.subname), SubscriptionAction::Create { connection, publications, options })
             }
-            Node::AlterSubscriptionStmt(alter) => (text(&alter.subname), alteration(alter)?),
+            Node::AlterSubscriptionStmt(alter) => (text_or_empty(&alter.subname), read_alter_action(alter)?),
             Node::DropSubscriptionStmt(drop) => {
-                (text(&drop.subname), SubscriptionAction::Drop { if_exists: drop.missing_ok })
+                (text_or_empty(&drop.subname), SubscriptionAction::Drop { if_exists: drop.missing_ok })
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_SUBSCRIPTION => {
-                (plain_name(&rename.object), SubscriptionAction::Rename(text(&rename.newname)))
+                (plain_name(&rename.object), SubscriptionAction::Rename(text_or_empty(&rename.newname)))
             }
             Node::CommentStmt(comment) if comment.objtype == ObjectType::OBJECT_SUBSCRIPTION => {
-                (plain_name(&comment.object), SubscriptionAction::Comment(text(&comment.comment)))
+                (plain_name(&comment.object), SubscriptionAction::Comment(text_or_empty(&comment.comment)))
             }
             _ => return Ok(None),
         };
@@ -151,23 +153,27 @@ impl SubscriptionStatement {
     }
 }
 
-fn alteration(alter: &AlterSubscriptionStmt) -> Result<SubscriptionAction> {
+fn read_alter_action(alter: &AlterSubscriptionStmt) -> Result<SubscriptionAction> {
     use AlterSubscriptionType as Kind;
     let options = |allowed: &[&str]| read_options(&alter.options, allowed);
     let publications = |edit: PublicationEdit| -> Result<SubscriptionAction> {
-        Ok(SubscriptionAction::ChangePublications(edit, words(&alter.publication), options(&["refresh", "copy_data"])?))
+        Ok(SubscriptionAction::ChangePublications(
+            edit,
+            name_parts(&alter.publication),
+            options(&["refresh", "copy_data"])?,
+        ))
     };
     Ok(match alter.kind {
         Kind::ALTER_SUBSCRIPTION_OPTIONS => SubscriptionAction::SetOptions(options(&STORED_OPTIONS)?),
-        Kind::ALTER_SUBSCRIPTION_CONNECTION => SubscriptionAction::SetConnection(text(&alter.conninfo)),
+        Kind::ALTER_SUBSCRIPTION_CONNECTION => SubscriptionAction::SetConnection(text_or_empty(&alter.conninfo)),
         Kind::ALTER_SUBSCRIPTION_SET_PUBLICATION => publications(PublicationEdit::Set)?,
         Kind::ALTER_SUBSCRIPTION_ADD_PUBLICATION => publications(PublicationEdit::Add)?,
         Kind::ALTER_SUBSCRIPTION_DROP_PUBLICATION => publications(PublicationEdit::Drop)?,
         Kind::ALTER_SUBSCRIPTION_REFRESH_PUBLICATION => SubscriptionAction::Refresh(options(&["copy_data"])?),
         Kind::ALTER_SUBSCRIPTION_ENABLED => SubscriptionAction::Enable(options(&["enabled"])?.enabled == Some(true)),
         Kind::ALTER_SUBSCRIPTION_SKIP => SubscriptionAction::Skip(options(&["lsn"])?.lsn.flatten()),
-        Kind::ALTER_SUBSCRIPTION_SERVER => return Err(later_syntax("SERVER")),
-        _ => return Err(later_syntax("SEQUENCES")),
+        Kind::ALTER_SUBSCRIPTION_SERVER => return Err(newer_syntax_error("SERVER")),
+        _ => return Err(newer_syntax_error("SEQUENCES")),
     })
 }
 
@@ -177,7 +183,7 @@ fn read_options(list: &List, allowed: &[&str]) -> Result<SubscriptionOptions> {
         let Node::DefElem(option) = node else { continue };
         let name = option.defname.as_deref().unwrap_or_default();
         if !allowed.contains(&name) {
-            return Err(syntax(format!("unrecognized subscription parameter: \"{name}\"")));
+            return Err(syntax_error(format!("unrecognized subscription parameter: \"{name}\"")));
         }
         if options.set(name, option)? {
             return Err(error_at(SqlState::SYNTAX_ERROR, "conflicting or redundant options", option.location));
@@ -189,11 +195,15 @@ fn read_options(list: &List, allowed: &[&str]) -> Result<SubscriptionOptions> {
 impl SubscriptionOptions {
     /// Sets the option `name`, and returns whether it was set before.
     fn set(&mut self, name: &str, option: &DefElem) -> Result<bool> {
-        let word = || value(option).ok_or_else(|| syntax(format!("{name} requires a parameter")));
+        let word = || option_text(option).ok_or_else(|| syntax_error(format!("{name} requires a parameter")));
         let unless_none = || word().map(|word| Some(word).filter(|word| word != "none"));
         let flag = match name {
-            "slot_name" => return Ok(self.slot_name.replace(unless_none()?.map(slot_name).transpose()?).is_some()),
-            "synchronous_commit" => return Ok(self.synchronous_commit.replace(commit_level(word()?)?).is_some()),
+            "slot_name" => {
+                return Ok(self.slot_name.replace(unless_none()?.map(validate_slot_name).transpose()?).is_some());
+            }
+            "synchronous_commit" => {
+                return Ok(self.synchronous_commit.replace(validate_commit_level(word()?)?).is_some());
+            }
             "lsn" => return Ok(self.lsn.replace(unless_none()?).is_some()),
             "connect" => &mut self.connect,
             "enabled" => &mut self.enabled,
@@ -205,13 +215,13 @@ impl SubscriptionOptions {
             "two_phase" => &mut self.two_phase,
             _ => &mut self.disable_on_error,
         };
-        Ok(flag.replace(boolean(option)?).is_some())
+        Ok(flag.replace(boolean_option(option)?).is_some())
     }
 
     /// Checks that the options of CREATE SUBSCRIPTION fit together, and adds those that they imply.
-    fn for_creation(mut self) -> Result<Self> {
+    fn resolve_for_create(mut self) -> Result<Self> {
         let exclusive =
-            |one: &str, name: &str| syntax(format!("{one} and {name} = true are mutually exclusive options"));
+            |one: &str, name: &str| syntax_error(format!("{one} and {name} = true are mutually exclusive options"));
         if self.connect == Some(false) {
             let needing_publisher = [
                 ("enabled", &mut self.enabled),
@@ -230,7 +240,9 @@ impl SubscriptionOptions {
                     Some(false) => {}
                     Some(true) => return Err(exclusive("slot_name = NONE", name)),
                     None => {
-                        return Err(syntax(format!("subscription with slot_name = NONE must also set {name} = false")));
+                        return Err(syntax_error(format!(
+                            "subscription with slot_name = NONE must also set {name} = false"
+                        )));
                     }
                 }
             }
@@ -240,7 +252,7 @@ impl SubscriptionOptions {
 }
 
 /// Returns `name` if it is valid for a replication slot.
-fn slot_name(name: String) -> Result<String> {
+fn validate_slot_name(name: String) -> Result<String> {
     let invalid =
         |state: SqlState, reason: &str| Error::new(state, format!("replication slot name \"{name}\" {reason}"));
     if name.is_empty() {
@@ -257,7 +269,7 @@ fn slot_name(name: String) -> Result<String> {
 }
 
 /// Returns `level` if it is a value of `synchronous_commit`.
-fn commit_level(level: String) -> Result<String> {
+fn validate_commit_level(level: String) -> Result<String> {
     let mut levels = COMMIT_LEVELS.into_iter().chain(["true", "false", "yes", "no", "1", "0"]);
     if levels.any(|candidate| candidate.eq_ignore_ascii_case(&level)) {
         return Ok(level);

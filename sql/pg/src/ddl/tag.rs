@@ -5,14 +5,14 @@ use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
 
 use crate::{
     ddl::{
-        policy::text,
+        policy::text_or_empty,
         reference::ObjectReference,
         role::{RoleName, role_name},
     },
     parse::parsed::{ParsedStatement, not_yet},
 };
 
-/// The verb of a DDL command tag. Its discriminant is an index into [`Tags`].
+/// The verb of a DDL command tag. Its discriminant is an index into [`TagsByVerb`].
 #[derive(Clone, Copy)]
 enum Verb {
     Create,
@@ -20,7 +20,7 @@ enum Verb {
     Drop,
 }
 
-type Tags = [&'static str; 3];
+type TagsByVerb = [&'static str; 3];
 
 macro_rules! tags {
     ($kind:literal) => {
@@ -29,7 +29,7 @@ macro_rules! tags {
 }
 
 /// The kinds of objects that users can create.
-const SUPPORTED: &[(O, Tags)] = &[
+const SUPPORTED: &[(O, TagsByVerb)] = &[
     (O::OBJECT_VIEW, tags!("VIEW")),
     (O::OBJECT_COLLATION, tags!("COLLATION")),
     (O::OBJECT_FUNCTION, tags!("FUNCTION")),
@@ -61,7 +61,7 @@ const SUPPORTED: &[(O, Tags)] = &[
 ];
 
 /// The kinds of objects whose DDL statements FlareDB rejects as unsupported (0A000), with their command tags.
-const UNSUPPORTED: &[(O, Tags)] = &[
+const UNSUPPORTED: &[(O, TagsByVerb)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
     (O::OBJECT_CONVERSION, tags!("CONVERSION")),
     (O::OBJECT_FDW, tags!("FOREIGN DATA WRAPPER")),
@@ -93,17 +93,20 @@ impl DropOfNothing {
         let (objects, if_exists) = match &parsed.node {
             Node::DropStmt(drop) => {
                 let names = drop.objects.iter().flatten();
-                (names.filter_map(|name| ObjectReference::of(drop.removeType, name)).collect(), drop.missing_ok)
+                (names.filter_map(|name| ObjectReference::from_node(drop.removeType, name)).collect(), drop.missing_ok)
             }
             Node::DropTableSpaceStmt(drop) => {
-                (vec![reference("tablespace", text(&drop.tablespacename))], drop.missing_ok)
+                (vec![reference("tablespace", text_or_empty(&drop.tablespacename))], drop.missing_ok)
             }
             Node::DropUserMappingStmt(drop) => {
                 let role = match drop.user.as_deref().map(role_name) {
                     Some(RoleName::Named(role)) if role != "public" => Some(reference("role", role)),
                     _ => None,
                 };
-                (role.into_iter().chain([reference("server", text(&drop.servername))]).collect(), drop.missing_ok)
+                (
+                    role.into_iter().chain([reference("server", text_or_empty(&drop.servername))]).collect(),
+                    drop.missing_ok,
+                )
             }
             _ => return None,
         };
@@ -120,7 +123,7 @@ pub(super) fn is_known(tag: &str) -> bool {
 
 /// Returns the command tag of a statement that fires event triggers, and `None` for any other. Statements about
 /// cluster-wide objects and about event triggers fire none.
-pub(super) fn of_event(node: &Node) -> Option<&'static str> {
+pub(super) fn event_trigger_tag(node: &Node) -> Option<&'static str> {
     let tags = |kind: O| {
         let has_events =
             !matches!(kind, O::OBJECT_EVENT_TRIGGER | O::OBJECT_TABLESPACE | O::OBJECT_DATABASE | O::OBJECT_ROLE);
@@ -149,13 +152,13 @@ pub(super) fn of_event(node: &Node) -> Option<&'static str> {
 
 /// Returns the command tag of a DDL statement, or `None` for any other statement. Fails with 0A000 for DDL that FlareDB
 /// lacks.
-pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
-    let tag = |kinds: &[(O, Tags)]| {
+pub(super) fn ddl_tag(node: &Node) -> Result<Option<&'static str>> {
+    let tag = |kinds: &[(O, TagsByVerb)]| {
         let (verb, kind) = verb_and_kind(node)?;
         kinds.iter().find(|(candidate, _)| *candidate == kind).map(|(_, tags)| tags[verb as usize])
     };
     let missing = match node {
-        Node::CommentStmt(comment) if let Some(kind) = missing_kind(comment.objtype) => {
+        Node::CommentStmt(comment) if let Some(kind) = unsupported_kind(comment.objtype) => {
             return Err(not_yet(&format!("COMMENT ON {kind}")));
         }
         Node::CommentStmt(_) => return Ok(Some("COMMENT")),
@@ -179,7 +182,7 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
 }
 
 /// Returns the keywords for a kind of object that FlareDB lacks, such as `FOREIGN TABLE`.
-pub(super) fn missing_kind(kind: O) -> Option<&'static str> {
+pub(super) fn unsupported_kind(kind: O) -> Option<&'static str> {
     UNSUPPORTED.iter().find(|(candidate, _)| *candidate == kind)?.1[Verb::Drop as usize].strip_prefix("DROP ")
 }
 

@@ -9,7 +9,7 @@ use crate::{
     extensions::{base_type::forms, object_names},
     oids,
     parse::{
-        collate::Parentheses,
+        collate::ParenthesesMode,
         tokens::{Edits, Tokens},
     },
     relations::PG_CATALOG,
@@ -19,7 +19,7 @@ use crate::{
 impl AnalyzerCatalog {
     /// Completes a text that the rupg library has deparsed for the search path `schemas`: it gets its COLLATE clauses,
     /// its casts, and the names in its constants.
-    pub(super) fn completed_text(&self, text: &str, parentheses: Parentheses, schemas: &[String]) -> String {
+    pub(super) fn finish_deparsed_text(&self, text: &str, parentheses: ParenthesesMode, schemas: &[String]) -> String {
         self.with_object_names(&self.with_collate_clauses(text, parentheses, schemas), schemas)
     }
 
@@ -30,9 +30,9 @@ impl AnalyzerCatalog {
         for (at, literal) in tokens.all.iter().enumerate() {
             if literal.kind == token::SCONST
                 && tokens.word(at + 1) == "::"
-                && let Some(old) = literal.text().filter(|old| has_number(old))
+                && let Some(old) = literal.text().filter(|old| may_contain_oid(old))
                 && let Some(type_oid) = self.type_at(&tokens, at + 2, schemas)
-                && object_names::occur_in_type(type_oid, Some(&**self.catalog()))
+                && object_names::type_has_reg_oids(type_oid, Some(&**self.catalog()))
             {
                 let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
                 let runtime = Runtime::for_output(&session_snapshot, self);
@@ -49,10 +49,10 @@ impl AnalyzerCatalog {
     /// Returns the oid of the type whose name begins at the token `at`. Finds no name of several words.
     fn type_at(&self, tokens: &Tokens<'_>, at: usize, schemas: &[String]) -> Option<u32> {
         let (path, at) = match tokens.word(at + 1) {
-            "." => (vec![tokens.name(at)], at + 2),
+            "." => (vec![tokens.identifier(at)], at + 2),
             _ => ([&[PG_CATALOG.to_owned()][..], schemas].concat(), at),
         };
-        let (name, catalog) = (tokens.name(at), self.catalog());
+        let (name, catalog) = (tokens.identifier(at), self.catalog());
         let (element, array) = path.iter().find_map(|schema| {
             let namespace = match schema.as_str() {
                 PG_CATALOG => return builtin::type_by_name(oids::PG_CATALOG, &name).map(|row| (row.oid, row.array)),
@@ -66,6 +66,6 @@ impl AnalyzerCatalog {
 }
 
 /// Returns whether the text of a value, or of one of its elements or fields, is a number and so may be an oid.
-fn has_number(text: &str) -> bool {
+fn may_contain_oid(text: &str) -> bool {
     text.split(|letter: char| "{}(),\"\\".contains(letter)).any(|part| part.parse::<u32>().is_ok())
 }

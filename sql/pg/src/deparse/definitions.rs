@@ -13,16 +13,16 @@ use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
     catalog::{session_types, types},
     deparse::{
-        display::{Display, tidied},
+        display::{DeparsePreparer, strip_coalesce_markers},
         pretty,
         query::with_wait_policies,
-        statement::{Definition, StatementDeparser},
+        statement::{EnclosingDefinition, StatementDeparser},
     },
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
     parse::{
-        collate::Parentheses,
-        parsed::{qualified, quoted},
+        collate::ParenthesesMode,
+        parsed::{qualified_name, quoted},
     },
     relations,
     runtime::Runtime,
@@ -129,29 +129,29 @@ impl AnalyzerCatalog {
             Some(rule) => {
                 let deparser = StatementDeparser {
                     names: self,
-                    definition: Definition::Rule(rule),
+                    definition: EnclosingDefinition::Rule(rule),
                     session_snapshot: &session_snapshot,
                     pretty,
                 };
-                deparser.rule(rule).map(Some)
+                deparser.deparse_rule(rule).map(Some)
             }
             None if matches!(function, DefinitionFunction::Function | DefinitionFunction::SqlBody) => {
-                self.shown_function(function, oid, &session_snapshot)
+                self.deparse_function(function, oid, &session_snapshot)
             }
-            None => self.shown_with(function, oid, pretty, &session_snapshot),
+            None => self.deparse_definition(function, oid, pretty, &session_snapshot),
         };
         let parentheses = if function == DefinitionFunction::PartitionKey {
-            Parentheses::ExceptKeys
+            ParenthesesMode::ExceptKeys
         } else {
-            Parentheses::of_format(pretty)
+            ParenthesesMode::for_format(pretty)
         };
-        Ok(text?.map(|text| self.completed_text(&text, parentheses, schemas)))
+        Ok(text?.map(|text| self.finish_deparsed_text(&text, parentheses, schemas)))
     }
 
     /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
     pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
         let session_snapshot = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
-        let runtime = Runtime::naming(&session_snapshot, self);
+        let runtime = Runtime::for_analysis(&session_snapshot, self);
         let unknown = || Error::internal(format!("function {function} has no body"));
         let (kernel, row) = rupg_func::kernel(function).zip(builtin::proc_by_oid(function)).ok_or_else(unknown)?;
         kernel(
@@ -163,27 +163,29 @@ impl AnalyzerCatalog {
     /// Calls a catalog information function that prints stored expressions, so that each of its texts means the same
     /// under the search path `schemas`. The texts still have the markers of COLLATE and of casts.
     fn print_stored(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
-        let printed = Display::new(self, schemas).finish()?.inquire(function, arguments, schemas);
-        types::use_names(self);
-        Ok(map_texts(printed?, &tidied))
+        let printed = DeparsePreparer::new(self, schemas).finish()?.inquire(function, arguments, schemas);
+        types::install_catalog_types(self);
+        Ok(map_texts(printed?, &strip_coalesce_markers))
     }
 
     /// Calls `pg_get_statisticsobjdef` or one of its kin for the statistics object with this oid.
     pub fn shown_statistics(&self, function: u32, oid: u32, schemas: &[String]) -> Result<Value> {
         let printed = self.print_stored(function, &[Value::Oid(oid)], schemas)?;
-        Ok(map_texts(printed, &|text| self.completed_text(text, Parentheses::Operands, schemas)))
+        Ok(map_texts(printed, &|text| self.finish_deparsed_text(text, ParenthesesMode::Operands, schemas)))
     }
 
     /// Returns the CREATE STATISTICS to store for the object with this oid. It names collations by their ids.
     pub(crate) fn statistics_statement(&self, oid: u32) -> Result<Option<String>> {
         let printed = self.print_stored(crate::STATISTICS_DEFINITION, &[Value::Oid(oid)], &[])?;
-        Ok(printed.as_str().map(|text| crate::parse::collate::unmarked(text, Parentheses::All, &str::to_owned)))
+        Ok(printed
+            .as_str()
+            .map(|text| crate::parse::collate::markers_to_clauses(text, ParenthesesMode::All, &str::to_owned)))
     }
 
     /// Deparses the DEFAULT of the domain with this type oid; `None` if it has none.
     pub fn shown_domain_default(&self, domain: u32, schemas: &[String]) -> Result<Option<ShownExpression>> {
         let stored = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref()?.default.as_ref());
-        stored.map(|stored| self.shown_expression(stored, 0, schemas)).transpose()
+        stored.map(|stored| self.deparse_expression(stored, 0, schemas)).transpose()
     }
 
     /// Returns the comma-separated argument defaults of a function, or `None` if the oid is not a function.
@@ -201,7 +203,9 @@ impl AnalyzerCatalog {
     /// Types and functions in the search path `schemas` are unqualified.
     pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
         let own_defaults = self.catalog().defaults().filter(|default| default.relation == oid);
-        own_defaults.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
+        own_defaults
+            .map(|default| Ok((default.column, self.deparse_expression(&default.expr, oid, schemas)?)))
+            .collect()
     }
 
     /// Deparses a table's CHECK condition, given as the SQL text `expr`.
@@ -210,10 +214,13 @@ impl AnalyzerCatalog {
         let (oid, mut names) = (oid_of(table), self.clone());
         let missing_error = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid).ok_or_else(missing_error)?;
-        names.make(&format!("ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})", qualified(schema, name)))?;
+        names.run_ddl_text(&format!(
+            "ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})",
+            qualified_name(schema, name)
+        ))?;
         let constraint = names.catalog().constraints_of(oid).find(|constraint| constraint.name == NAME);
         let stored = constraint.and_then(|constraint| constraint.expr.clone()).ok_or_else(missing_error)?;
-        names.shown_expression(&stored, oid, schemas)
+        names.deparse_expression(&stored, oid, schemas)
     }
 
     /// Deparses an expression of any type over a table's columns, given as the SQL text `expr`.
@@ -241,21 +248,23 @@ impl AnalyzerCatalog {
             names = names.without(Address::relation(oid))?;
         }
         if found(&names).is_none() {
-            names.make(statement)?;
+            names.run_ddl_text(statement)?;
         }
-        let prepared = Display::new(&names, schemas).finish()?;
+        let prepared = DeparsePreparer::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;
         let deparse = |number: i32, pretty: bool| {
             let arguments = [Value::Oid(oid), Value::Int4(number), Value::Bool(pretty)];
             match prepared.inquire(PG_GET_INDEXDEF, &arguments, schemas)? {
-                Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::ExceptKeys, schemas)),
+                Value::Text(text) => {
+                    Ok(self.finish_deparsed_text(&strip_coalesce_markers(&text), ParenthesesMode::ExceptKeys, schemas))
+                }
                 _ => Err(Error::internal(format!("index {name} has no text"))),
             }
         };
         let numbers = 1..=i32::from(index.key_count);
         let columns: Vec<String> = numbers.map(|number| deparse(number, false)).collect::<Result<_>>()?;
         let expression = |stored: Option<&str>| {
-            stored.map(|stored| names.shown_expression(stored, index.table, schemas)).transpose()
+            stored.map(|stored| names.deparse_expression(stored, index.table, schemas)).transpose()
         };
         Ok(ShownIndex {
             definition: ShownExpression { plain: deparse(0, false)?, pretty: deparse(0, true)? },
@@ -266,14 +275,18 @@ impl AnalyzerCatalog {
     }
 
     /// Deparses an expression of `table`. `stored` is the expression in the rupg library's serialized node format.
-    pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
+    pub(crate) fn deparse_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
-        let mut display = Display::new(self, schemas);
-        let (stored, names) = (display.stored(stored)?, display.finish()?);
+        let mut display = DeparsePreparer::new(self, schemas);
+        let (stored, names) = (display.prepare_stored(stored)?, display.finish()?);
         let deparse = |pretty: bool| {
             let arguments = [Value::Text(stored.clone()), Value::Oid(table), Value::Bool(pretty)];
             match names.inquire(PG_GET_EXPR, &arguments, schemas)? {
-                Value::Text(text) => Ok(self.completed_text(&tidied(&text), Parentheses::of_format(pretty), schemas)),
+                Value::Text(text) => Ok(self.finish_deparsed_text(
+                    &strip_coalesce_markers(&text),
+                    ParenthesesMode::for_format(pretty),
+                    schemas,
+                )),
                 _ => Err(Error::internal("an expression without a text")),
             }
         };
@@ -285,7 +298,7 @@ impl AnalyzerCatalog {
     pub fn default_of_argument(&self, function: u32, number: i32, schemas: &[String]) -> Result<Option<String>> {
         const SHOWS: u32 = 3808;
         match self.print_stored(SHOWS, &[Value::Oid(function), Value::Int4(number)], schemas)? {
-            Value::Text(text) => Ok(Some(self.completed_text(&text, Parentheses::All, schemas))),
+            Value::Text(text) => Ok(Some(self.finish_deparsed_text(&text, ParenthesesMode::All, schemas))),
             _ => Ok(None),
         }
     }
@@ -293,7 +306,7 @@ impl AnalyzerCatalog {
     /// Returns a CREATE OPERATOR statement for each operator whose oid is in the range reserved for object `id`.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
         let (room, session_snapshot) =
-            (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
+            (oids::object_oid_range(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         // With an empty search path, every name is schema-qualified.
         let output_name = |kind: u32, oid: u32| {
             Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &session_snapshot)?.unwrap_or_default())
@@ -332,7 +345,7 @@ impl AnalyzerCatalog {
 
     /// Returns all comments. A table column is numbered by its 1-based position among the visible columns.
     pub fn comments(&self) -> impl Iterator<Item = (Address, &str)> {
-        self.catalog().descriptions().map(|(subject, text)| (Address::of(subject), text))
+        self.catalog().descriptions().map(|(subject, text)| (Address::from_obj_ref(subject), text))
     }
 
     /// Returns all rewrite rules on INSERT, UPDATE and DELETE.
@@ -351,7 +364,7 @@ impl AnalyzerCatalog {
     /// Returns, for each column of the view that is object `id`, the relation and the column that it shows unchanged.
     pub fn origins_of_view(&self, id: u32) -> Vec<Option<(u32, i16)>> {
         let session_snapshot = SessionSnapshot::without_path();
-        let query = view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id));
+        let query = view_query(&Runtime::for_analysis(&session_snapshot, self), oids::oid_of_relation(id));
         let targets = query.ok().flatten().map(|query| query.targets).unwrap_or_default();
         targets.iter().filter(|target| !target.junk).map(|target| target.origin).collect()
     }
@@ -364,7 +377,7 @@ impl AnalyzerCatalog {
 
     /// Returns the `attnum` and name of each column of the view or composite type with this object id.
     pub fn column_names(&self, id: u32) -> Vec<(u32, String)> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let columns = self
             .catalog()
             .relations()
@@ -387,9 +400,9 @@ impl AnalyzerCatalog {
     /// Like [`Self::columns_of_view`], with `citext` where the analyser has chosen `text` and queries get `citext`.
     pub fn shown_columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
         let (mut columns, session_snapshot) = (self.columns_of_view(id), SessionSnapshot::without_path());
-        if crate::extensions::base_type::has_text(self.catalog())
+        if crate::extensions::base_type::has_citext(self.catalog())
             && let Ok(Some(mut query)) =
-                view_query(&Runtime::naming(&session_snapshot, self), oids::oid_of_relation(id))
+                view_query(&Runtime::for_analysis(&session_snapshot, self), oids::oid_of_relation(id))
         {
             crate::extensions::base_type::retype(&mut query, self.catalog(), None);
             columns
@@ -402,7 +415,7 @@ impl AnalyzerCatalog {
 
     /// Name, type and type modifier of each attribute of a composite type; `None` for another object.
     pub fn columns_of_composite(&self, id: u32) -> Option<Vec<(String, u32, i32)>> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let relation = self
             .catalog()
             .relations()
@@ -413,7 +426,7 @@ impl AnalyzerCatalog {
 
     /// Returns the `attnum` and type of each attribute of a composite type. Empty for any other object.
     pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let own_relations = self
             .catalog()
             .relations()
@@ -425,7 +438,7 @@ impl AnalyzerCatalog {
     /// Returns the name, type and type modifier of each attribute of the composite type with this object id. Fails with
     /// 0A000 if one has a collation of its own.
     pub fn attribute_definitions(&self, id: u32) -> Result<Vec<(String, u32, i32)>> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let own_relations = self
             .catalog()
             .relations()
@@ -441,13 +454,13 @@ impl AnalyzerCatalog {
 
     /// Returns the oid of the view, function or trigger with this object id.
     pub fn oid_of_object(&self, id: u32) -> Option<u32> {
-        let (catalog, room) = (self.catalog(), oids::of_object(id));
+        let (catalog, room) = (self.catalog(), oids::object_oid_range(id));
         let views = catalog.relations().filter(|relation| relation.kind == RelKind::View).map(|view| view.oid);
         let functions = catalog.functions().map(|function| function.oid);
         views.chain(functions).chain(catalog.triggers().map(|trigger| trigger.oid)).find(|oid| room.contains(oid))
     }
 
-    pub(super) fn shown_with(
+    pub(super) fn deparse_definition(
         &self,
         definition_function: DefinitionFunction,
         oid: u32,
@@ -455,31 +468,32 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         if definition_function == DefinitionFunction::View && !pretty {
-            return Ok(self.query_of_view(oid, self, session_snapshot)?.map(|query| format!("{query};")));
+            return Ok(self.deparse_view_query(oid, self, session_snapshot)?.map(|query| format!("{query};")));
         }
         let function = definition_function as u32;
         let unknown = || Error::internal(format!("function {function} has no body"));
         let kernel = rupg_func::kernel(function).ok_or_else(unknown)?;
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
-        let names = Display::new(self, &session_snapshot.schemas).finish()?;
-        let runtime = Runtime::naming(session_snapshot, &names);
+        let names = DeparsePreparer::new(self, &session_snapshot.schemas).finish()?;
+        let runtime = Runtime::for_analysis(session_snapshot, &names);
         if definition_function == DefinitionFunction::Function {
-            types::use_types(session_types::of(&names, true));
+            types::install_types(session_types::from_catalog(&names, true));
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
         let result = kernel(&call, if pretty { &arguments } else { &arguments[..1] });
         // The rupg library analyses a view again by itself, and then lacks some of a user's objects.
         if definition_function == DefinitionFunction::View && result.is_err() {
-            return self.shown_with(definition_function, oid, false, session_snapshot);
+            return self.deparse_definition(definition_function, oid, false, session_snapshot);
         }
         match result? {
             Value::Text(text) if definition_function == DefinitionFunction::View => {
-                let plain = self.query_of_view(oid, self, session_snapshot)?.unwrap_or_default();
-                let text = self.completed_text(&text, Parentheses::of_format(pretty), &session_snapshot.schemas);
-                Ok(Some(pretty::corrected(&format!("{plain};"), &text)))
+                let plain = self.deparse_view_query(oid, self, session_snapshot)?.unwrap_or_default();
+                let text =
+                    self.finish_deparsed_text(&text, ParenthesesMode::for_format(pretty), &session_snapshot.schemas);
+                Ok(Some(pretty::apply_plain_corrections(&format!("{plain};"), &text)))
             }
-            Value::Text(text) => Ok(Some(tidied(&text))),
+            Value::Text(text) => Ok(Some(strip_coalesce_markers(&text))),
             _ => Ok(None),
         }
     }
@@ -496,7 +510,7 @@ impl AnalyzerCatalog {
 
     /// Returns the analysed query of the view with this oid.
     fn stored_query(&self, oid: u32, session_snapshot: &SessionSnapshot) -> Result<Option<Query>> {
-        let query = view_query(&Runtime::naming(session_snapshot, self), oid)?;
+        let query = view_query(&Runtime::for_analysis(session_snapshot, self), oid)?;
         let stored = self.catalog().relation(oid).and_then(|relation| relation.view.as_ref());
         query.map(|query| with_wait_policies(query, stored.map_or("", |stored| stored.text.as_str()), self)).transpose()
     }
@@ -505,16 +519,17 @@ impl AnalyzerCatalog {
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
         let Some(place) = relations::all().iter().position(|relation| relation.oid == oid) else { return Ok(None) };
         let mut names = AnalyzerCatalog::new();
-        names.add_own(place)?;
+        names.add_pg15_relation(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
         let session_snapshot = SessionSnapshot { schemas, ..SessionSnapshot::default() };
-        let query = names.query_of_view(oids::system(OWN + place as u32), &names, &session_snapshot)?;
+        let query =
+            names.deparse_view_query(oids::system_relation_oid(OWN + place as u32), &names, &session_snapshot)?;
         Ok(query.map(|query| format!("{};", query.replace(&format!("{}.", quoted(relations::INSIDE)), ""))))
     }
 
     /// Deparses the query of a view, possibly after a rename. Its names are resolved in this catalog, and then written
     /// as the names that those objects have in the catalog `now`.
-    pub(crate) fn query_of_view(
+    pub(crate) fn deparse_view_query(
         &self,
         oid: u32,
         now: &AnalyzerCatalog,
@@ -529,7 +544,7 @@ impl AnalyzerCatalog {
     }
 
     /// Qualifies the calls of aggregates that are not on the search path. The rupg library writes them unqualified.
-    pub(super) fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
+    pub(super) fn qualify_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
         let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
         let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
         let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));
@@ -556,7 +571,7 @@ impl AnalyzerCatalog {
         let mut names = self.clone();
         let oid = oid_of(altered.table);
         let (schema, name) = &altered.name;
-        let namespace = names.namespace(schema)?;
+        let namespace = names.ensure_schema(schema)?;
         let current = self.catalog().relation(oid).map(|relation| (relation.namespace, relation.name.clone()));
         let mut catalog = rupg_catalog::Catalog::clone(names.catalog());
         if current.as_ref().is_some_and(|(current_namespace, _)| *current_namespace != namespace) {
@@ -579,7 +594,7 @@ impl AnalyzerCatalog {
             catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
         }
         names.set_catalog(catalog);
-        names.call(oid, schema, name);
+        names.set_relation_name(oid, schema, name);
         Ok(names)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The rupg library writes every operator unqualified, but `pg_dump` restores with an empty search path, where `=`
 //! compares `citext` as `text`. So each operator that its name alone would not find is replaced by a stand-in
-//! operator named `OPERATOR(schema.name)`. Every stored definition is printed through [`Display`].
+//! operator named `OPERATOR(schema.name)`. Every stored definition is printed through [`DeparsePreparer`].
 
 use std::borrow::Cow;
 
@@ -26,39 +26,39 @@ const LIST: char = '\0';
 
 /// Prepares one definition for deparsing, by replacing operators outside the search path with stand-in operators named
 /// `OPERATOR(schema.name)`.
-pub(crate) struct Display<'a> {
+pub(crate) struct DeparsePreparer<'a> {
     names: &'a AnalyzerCatalog,
     /// The search path.
     schemas: &'a [String],
     /// The names of the dummy operators created so far, in oid order. Each is literally named `OPERATOR(schema.name)`,
     /// so that the deparser prints the real operator with its schema.
-    operators: Vec<String>,
+    placeholder_operators: Vec<String>,
 }
 
 /// Returns the oid of the dummy operator `OPERATOR(schema.name)` with the index `place`. These oids come from a
 /// reserved range that no real object uses.
-fn stand_in_oid(place: usize) -> u32 {
-    oids::of_object(MAX_OBJECTS - 3).start + place as u32
+fn placeholder_oid(place: usize) -> u32 {
+    oids::object_oid_range(MAX_OBJECTS - 3).start + place as u32
 }
 
-impl<'a> Display<'a> {
+impl<'a> DeparsePreparer<'a> {
     pub(crate) fn new(names: &'a AnalyzerCatalog, schemas: &'a [String]) -> Self {
-        types::use_names(names);
-        Display { names, schemas, operators: Vec::new() }
+        types::install_catalog_types(names);
+        DeparsePreparer { names, schemas, placeholder_operators: Vec::new() }
     }
 
     /// Returns true if the catalog has user-defined operators or extension types. Only then do expressions need
     /// adjusting before the rupg library deparses them.
     pub(crate) fn is_needed(&self) -> bool {
         let catalog = self.names.catalog();
-        catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
+        catalog.operators().next().is_some() || base_type::installed_types(catalog).next().is_some()
     }
 
     /// Adjusts the query of a view so that the rupg library deparses it correctly.
-    pub(crate) fn query(&mut self, query: &mut Query) {
+    pub(crate) fn prepare_query(&mut self, query: &mut Query) {
         base_type::retype(query, self.names.catalog(), None);
         visit_mut(query, &mut |query| {
-            query.exprs_mut().into_iter().for_each(|expr| self.qualify(expr));
+            query.exprs_mut().into_iter().for_each(|expr| self.qualify_operators(expr));
             let windows = query.windows.iter_mut().flat_map(|window| &mut window.order);
             query.sort.iter_mut().chain(windows).for_each(|key| self.qualify_sort_key(key));
         });
@@ -66,23 +66,23 @@ impl<'a> Display<'a> {
 
     /// Prepares an expression for deparsing: restores its `citext` types, and schema-qualifies the operators that are
     /// not on the search path. `stored` and the result are a serialized expression tree, or a list of them.
-    pub(crate) fn stored(&mut self, stored: &str) -> Result<String> {
+    pub(crate) fn prepare_stored(&mut self, stored: &str) -> Result<String> {
         if !self.is_needed() {
             return Ok(stored.to_owned());
         }
         match node::read(stored) {
-            Ok(expr) => node::write(&self.prepared(expr)),
-            Err(_) => self.stored_list(stored),
+            Ok(expr) => node::write(&self.prepare_expr(expr)),
+            Err(_) => self.prepare_stored_list(stored),
         }
     }
 
-    fn stored_list(&mut self, stored: &str) -> Result<String> {
-        node::write_list(&Vec::from_iter(node::read_list(stored)?.into_iter().map(|expr| self.prepared(expr))))
+    fn prepare_stored_list(&mut self, stored: &str) -> Result<String> {
+        node::write_list(&Vec::from_iter(node::read_list(stored)?.into_iter().map(|expr| self.prepare_expr(expr))))
     }
 
-    fn prepared(&mut self, mut expr: Expr) -> Expr {
-        base_type::retype_expression(&mut expr);
-        self.qualify(&mut expr);
+    fn prepare_expr(&mut self, mut expr: Expr) -> Expr {
+        base_type::retype_expr(&mut expr);
+        self.qualify_operators(&mut expr);
         expr
     }
 
@@ -93,60 +93,64 @@ impl<'a> Display<'a> {
             return Ok(Cow::Borrowed(self.names));
         }
         let (mut names, mut catalog) = (self.names.clone(), Catalog::clone(self.names.catalog()));
-        catalog.change_stored_exprs(&mut |stored, _| Ok(self.stored(stored).ok()))?;
+        catalog.change_stored_exprs(&mut |stored, _| Ok(self.prepare_stored(stored).ok()))?;
         for trigger in self.names.catalog().triggers() {
             let Some(condition) = &trigger.qual else { continue };
-            set_condition(&mut catalog, trigger.clone(), self.stored(condition)?)?;
+            set_condition(&mut catalog, trigger.clone(), self.prepare_stored(condition)?)?;
         }
         for table in self.names.catalog().relations() {
             let Some(mut key) = table.partition_key.clone() else { continue };
-            key.exprs = key.exprs.map(|stored| self.stored(&stored)).transpose()?;
+            key.exprs = key.exprs.map(|stored| self.prepare_stored(&stored)).transpose()?;
             catalog.set_partition_key(table.oid, key)?;
         }
         for function in self.names.catalog().functions().filter(|function| function.argdefaults.is_some()) {
-            let defaults = function.argdefaults.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
+            let defaults =
+                function.argdefaults.as_deref().map(|stored| self.prepare_stored_list(stored)).transpose()?;
             catalog.alter_function(function.oid, |function| function.argdefaults = defaults)?;
         }
         for statistics in self.names.catalog().stat_exts() {
-            let exprs = statistics.exprs.as_deref().map(|stored| self.stored_list(stored)).transpose()?;
+            let exprs = statistics.exprs.as_deref().map(|stored| self.prepare_stored_list(stored)).transpose()?;
             catalog.alter_stat_ext(statistics.oid, |statistics| statistics.exprs = exprs);
         }
-        for (place, name) in self.operators.iter().enumerate() {
-            catalog.set_next_oid(stand_in_oid(place));
+        for (place, name) in self.placeholder_operators.iter().enumerate() {
+            catalog.set_next_oid(placeholder_oid(place));
             catalog.create_operator(Operator::shell(name, PUBLIC, OWNER, 0, 0));
         }
         names.set_catalog(catalog);
         Ok(Cow::Owned(names))
     }
 
-    fn qualify(&mut self, expr: &mut Expr) {
+    fn qualify_operators(&mut self, expr: &mut Expr) {
         expr.each_mut(0, &mut |expr, depth| {
             match &mut expr.kind {
                 _ if depth > 0 => return true,
                 // The analyser applies an extension type's modifier in a second cast. PostgreSQL shows only one.
-                ExprKind::Relabel(cast, _) if cast.ty == expr.ty && base_type::exactly(cast.ty).is_some() => {
+                ExprKind::Relabel(cast, _) if cast.ty == expr.ty && base_type::find_by_oid(cast.ty).is_some() => {
                     if let ExprKind::CoerceViaIo(operand, _) = &cast.kind {
                         *cast = operand.clone();
                     }
                 }
                 ExprKind::Func(Func { oid, args, form: FuncForm::Operator(operator), .. }) => {
                     let is_made = self.names.catalog().operator(*operator).is_some();
-                    let signature = of_base_type(*oid, args).filter(|_| !is_made).or_else(|| Signature::of(*operator));
-                    if let Some(name) = signature.and_then(|signature| self.qualified(signature)) {
-                        *operator = self.stand_in(name);
+                    let signature = extension_type_operator(*oid, args)
+                        .filter(|_| !is_made)
+                        .or_else(|| OperatorSignature::from_oid(*operator));
+                    if let Some(name) = signature.and_then(|signature| self.qualified_operator(signature)) {
+                        *operator = self.add_placeholder(name);
                     }
                 }
                 ExprKind::Agg(call) => call.order.iter_mut().for_each(|key| self.qualify_sort_key(key)),
                 // The rupg library would write `???` for a user-defined type in a `regoperator`.
-                ExprKind::Const(value) if object_names::occur_in(expr.ty, value) => {
+                ExprKind::Const(value) if object_names::value_has_reg_oids(expr.ty, value) => {
                     let session_snapshot =
                         SessionSnapshot { schemas: self.schemas.to_vec(), ..SessionSnapshot::default() };
                     let runtime = Runtime::for_output(&session_snapshot, self.names);
-                    *value = object_names::printable(expr.ty, value, &runtime).into_owned();
+                    *value = object_names::to_printable(expr.ty, value, &runtime).into_owned();
                 }
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     if let Some(name) = self.array_operator(*func, args) {
-                        let operator = self.stand_in(format!("{name} {}{LIST}", if *any { "ANY" } else { "ALL" }));
+                        let operator =
+                            self.add_placeholder(format!("{name} {}{LIST}", if *any { "ANY" } else { "ALL" }));
                         // The array in `ANY (…)` or `ALL (…)` needs parentheses, but the deparser would not print them.
                         // So wrap the array in `COALESCE(…)`; `tidied` later removes the word COALESCE from the text.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
@@ -162,25 +166,28 @@ impl<'a> Display<'a> {
 
     /// Qualifies the operator of ORDER BY … USING, if it is a user's.
     fn qualify_sort_key(&mut self, key: &mut SortGroup) {
-        let signature = self.names.catalog().operator(key.operator).and_then(|operator| Signature::of(operator.oid));
-        if let Some(name) = signature.and_then(|signature| self.qualified(signature)) {
-            key.operator = self.stand_in(name);
+        let signature =
+            self.names.catalog().operator(key.operator).and_then(|operator| OperatorSignature::from_oid(operator.oid));
+        if let Some(name) = signature.and_then(|signature| self.qualified_operator(signature)) {
+            key.operator = self.add_placeholder(name);
         }
     }
 
     /// Returns the text of the operator in `x op ANY (array)`, whose node has only the operator's `function`. Returns
     /// `None` if the rupg library, which knows only the built-in operators, prints it correctly.
     fn array_operator(&self, function: u32, args: &[Expr]) -> Option<String> {
-        let built_in = || Signature::of(builtin::operators().iter().find(|row| row.code == function)?.oid);
-        if let Some(signature) = of_base_type(function, args).or_else(built_in) {
-            return self.qualified(signature);
+        let built_in =
+            || OperatorSignature::from_oid(builtin::operators().iter().find(|row| row.code == function)?.oid);
+        if let Some(signature) = extension_type_operator(function, args).or_else(built_in) {
+            return self.qualified_operator(signature);
         }
-        let signature = Signature::of(self.names.catalog().operators().find(|row| row.code == function)?.oid)?;
-        Some(self.qualified(signature).unwrap_or_else(|| signature.name.to_owned()))
+        let signature =
+            OperatorSignature::from_oid(self.names.catalog().operators().find(|row| row.code == function)?.oid)?;
+        Some(self.qualified_operator(signature).unwrap_or_else(|| signature.name.to_owned()))
     }
 
     /// Returns `OPERATOR(schema.name)`, or `None` if the name alone finds the operator under the search path.
-    fn qualified(&self, signature: Signature) -> Option<String> {
+    fn qualified_operator(&self, signature: OperatorSignature) -> Option<String> {
         let catalog = self.names.catalog();
         let name_of = |namespace: u32| match namespace {
             PUBLIC => Some("public"),
@@ -194,7 +201,7 @@ impl<'a> Display<'a> {
         };
         let is_hidden = |place: usize| {
             let mut rivals =
-                builtin::operators_named(signature.name).filter(|row| (row.left, row.right) == signature.operands);
+                builtin::operators_named(signature.name).filter(|row| (row.left, row.right) == signature.operand_types);
             rivals.any(|row| rank(row.namespace).is_some_and(|other| other < place))
         };
         let schema = name_of(signature.namespace).filter(|_| rank(signature.namespace).is_none_or(is_hidden))?;
@@ -202,27 +209,31 @@ impl<'a> Display<'a> {
     }
 
     /// Returns the oid of a stand-in operator that deparses as `name`.
-    fn stand_in(&mut self, name: String) -> u32 {
-        let place = self.operators.iter().position(|operator| *operator == name).unwrap_or(self.operators.len());
-        if place == self.operators.len() {
-            self.operators.push(name);
+    fn add_placeholder(&mut self, name: String) -> u32 {
+        let place = self
+            .placeholder_operators
+            .iter()
+            .position(|operator| *operator == name)
+            .unwrap_or(self.placeholder_operators.len());
+        if place == self.placeholder_operators.len() {
+            self.placeholder_operators.push(name);
         }
-        stand_in_oid(place)
+        placeholder_oid(place)
     }
 }
 
 /// What name lookup compares of an operator.
 #[derive(Clone, Copy)]
-struct Signature {
+struct OperatorSignature {
     namespace: u32,
     name: &'static str,
-    operands: (u32, u32),
+    operand_types: (u32, u32),
 }
 
-impl Signature {
-    fn of(operator: u32) -> Option<Self> {
+impl OperatorSignature {
+    fn from_oid(operator: u32) -> Option<Self> {
         let row = builtin::operator_by_oid(operator)?;
-        Some(Signature { namespace: row.namespace, name: row.name, operands: (row.left, row.right) })
+        Some(OperatorSignature { namespace: row.namespace, name: row.name, operand_types: (row.left, row.right) })
     }
 }
 
@@ -260,13 +271,13 @@ fn set_condition(catalog: &mut Catalog, trigger: Trigger, condition: String) -> 
 
 /// Extension types such as `citext` have their own versions of some built-in operators. If this call uses one, as
 /// decided by the left operand's type, returns that operator.
-fn of_base_type(function: u32, args: &[Expr]) -> Option<Signature> {
-    let (base, _) = base_type::below(args.first()?.ty)?;
-    let (namespace, name) = (builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?);
-    Some(Signature { namespace, name, operands: (base, base) })
+fn extension_type_operator(function: u32, args: &[Expr]) -> Option<OperatorSignature> {
+    let (base, _) = base_type::find_through_domains(args.first()?.ty)?;
+    let (namespace, name) = (builtin::type_by_oid(base)?.namespace, base_type::comparison_operator_name(function)?);
+    Some(OperatorSignature { namespace, name, operand_types: (base, base) })
 }
 
 /// Removes the COALESCE keywords that were inserted only to make the deparser parenthesize an ANY or ALL list.
-pub(crate) fn tidied(text: &str) -> String {
+pub(crate) fn strip_coalesce_markers(text: &str) -> String {
     text.replace(&format!("{LIST} COALESCE("), " (")
 }

@@ -60,10 +60,10 @@ fn text_after(text: &str, kind: u16) -> Result<String> {
 }
 
 /// Returns the condition after CHECK, with its parentheses.
-fn check_condition(text: &str) -> String {
+fn condition_after_check(text: &str) -> String {
     let tokens = Tokens::new(text);
     let start = tokens.all.iter().position(|token| token.kind == token::CHECK).unwrap_or_default() + 1;
-    text[tokens.span(start..tokens.until(start + 1, &[]) + 1)].to_owned()
+    text[tokens.span(start..tokens.scan_until(start + 1, &[]) + 1)].to_owned()
 }
 
 /// Returns the name of a domain's new constraint: `explicit_name`, or else one that is not among `known_names`.
@@ -92,9 +92,10 @@ impl AlterDomain {
                     (AlterDomainType::AD_DropNotNull, _) => DomainChange::NotNull(false),
                     (AlterDomainType::AD_DropConstraint, _) => DomainChange::Drop(constraint, alter.missing_ok),
                     (AlterDomainType::AD_ValidateConstraint, _) => DomainChange::Validate(constraint),
-                    (_, Some(Node::Constraint(new))) if new.contype == ConstrType::CONSTR_CHECK => {
-                        DomainChange::Add(new.conname.as_deref().map(str::to_owned), check_condition(statement.text()))
-                    }
+                    (_, Some(Node::Constraint(new))) if new.contype == ConstrType::CONSTR_CHECK => DomainChange::Add(
+                        new.conname.as_deref().map(str::to_owned),
+                        condition_after_check(statement.text()),
+                    ),
                     _ => return Err(not_yet("ALTER DOMAIN … ADD NOT NULL")),
                 };
                 (&alter.typeName[..], change)
@@ -118,14 +119,18 @@ impl AnalyzerCatalog {
             .typeName
             .as_ref()
             .filter(|base| base.arrayBounds.is_empty() && !create.constraints.iter().flatten().any(is_default))?;
-        let ((schema, name), runtime) = (name_of(&base.names), Runtime::naming(session_snapshot, self));
+        let ((schema, name), runtime) = (name_of(&base.names), Runtime::for_analysis(session_snapshot, self));
         let within =
             |schema: &String| self.catalog().type_by_name(rupg_analyze::Env::namespace(&runtime, schema)?, &name);
         let base = schema.as_ref().map_or_else(|| session_snapshot.schemas.iter().find_map(within), within)?;
         let stored = base.domain.as_ref()?.default.as_ref()?;
-        let default =
-            self.deparsing_aliases(None).ok()?.shown_expression(stored, 0, &[]).ok().map(|expression| expression.plain);
-        crate::catalog::types::use_names(self);
+        let default = self
+            .deparsing_aliases(None)
+            .ok()?
+            .deparse_expression(stored, 0, &[])
+            .ok()
+            .map(|expression| expression.plain);
+        crate::catalog::types::install_catalog_types(self);
         let default = default?;
         let Node::CreateDomainStmt(other) =
             parse(&format!("CREATE DOMAIN d AS t DEFAULT ({default})")).ok()?.pop()?.node
@@ -145,7 +150,9 @@ impl AnalyzerCatalog {
 
     /// Returns the condition of the CHECK constraint with this oid, in parentheses.
     fn condition_of(&self, constraint: u32) -> Result<String> {
-        Ok(check_condition(&self.shown(DefinitionFunction::Constraint, constraint, &[], false)?.unwrap_or_default()))
+        Ok(condition_after_check(
+            &self.shown(DefinitionFunction::Constraint, constraint, &[], false)?.unwrap_or_default(),
+        ))
     }
 
     fn domain_constraints(&self, id: u32) -> impl Iterator<Item = &rupg_catalog::Constraint> {
@@ -179,11 +186,11 @@ impl AnalyzerCatalog {
                 let constraint_names =
                     Vec::from_iter(self.domain_constraints(id).map(|constraint| constraint.name.clone()));
                 new_mark =
-                    self.not_valid_mark(id, &new_constraint_name(&alter.name.1, name.as_ref(), &constraint_names));
+                    self.not_valid_statement(id, &new_constraint_name(&alter.name.1, name.as_ref(), &constraint_names));
             }
             _ => {}
         }
-        Ok(after.not_valid_marks(id).into_iter().chain(new_mark).chain(after.comment_statements(id)).collect())
+        Ok(after.not_valid_statements(id).into_iter().chain(new_mark).chain(after.comment_statements(id)).collect())
     }
 
     /// Applies `change` to the domain with this object id, and returns its new definition: the part of CREATE DOMAIN
@@ -202,7 +209,7 @@ impl AnalyzerCatalog {
         for check in catalog.constraints_of_domain(row.oid).filter(|constraint| constraint.kind == ConKind::Check) {
             checks.push((check.name.clone(), self.condition_of(check.oid)?));
         }
-        let default = domain.default.as_ref().map(|stored| self.shown_expression(stored, 0, &[])).transpose()?;
+        let default = domain.default.as_ref().map(|stored| self.deparse_expression(stored, 0, &[])).transpose()?;
         let (mut default, mut not_null) = (default.map(|shown_default| shown_default.plain), domain.not_null);
         let known_names: Vec<String> = checks.iter().map(|(name, _)| name.clone()).collect();
         let place = |name: &String| {
@@ -223,7 +230,7 @@ impl AnalyzerCatalog {
                 checks.push((new_constraint_name(&row.name, name.as_ref(), &known_names), condition.clone()));
             }
         }
-        let runtime = Runtime::naming(&session_snapshot, self);
+        let runtime = Runtime::for_analysis(&session_snapshot, self);
         let call = rupg_func::Call {
             session: &runtime,
             args: &[oid::OID, oid::INT4],
@@ -238,7 +245,8 @@ impl AnalyzerCatalog {
         };
         let mut clauses = vec![format!("AS {base}")];
         let collation = self.collations.domains.get(&row.oid);
-        clauses.extend(collation.map(|collation| format!("COLLATE {}", self.shown_collation(collation.oid, &[]))));
+        clauses
+            .extend(collation.map(|collation| format!("COLLATE {}", self.collation_display_name(collation.oid, &[]))));
         clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
         clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
         clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} CHECK {check}", quoted(name))));

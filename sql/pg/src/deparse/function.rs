@@ -8,7 +8,7 @@ use rupg_types::{Value, oid};
 
 use super::{
     query::with_wait_policies,
-    statement::{Definition, StatementDeparser, WRITE_MARKER, indented, source, unsupported},
+    statement::{EnclosingDefinition, StatementDeparser, WRITE_MARKER, indented, source_text, unsupported_error},
 };
 use crate::{
     AnalyzerCatalog, DefinitionFunction, Runtime, SessionSnapshot,
@@ -24,8 +24,8 @@ use crate::{
 const QUALIFIED: usize = 1000;
 
 /// Returns the index of the token BEGIN, if the tokens of a CREATE FUNCTION have a BEGIN ATOMIC body.
-fn atomic_start(tokens: &Tokens<'_>) -> Option<usize> {
-    let begins = |at: usize| tokens.word(at).eq_ignore_ascii_case("begin") && tokens.is(at + 1, &["atomic"]);
+fn begin_atomic_index(tokens: &Tokens<'_>) -> Option<usize> {
+    let begins = |at: usize| tokens.word(at).eq_ignore_ascii_case("begin") && tokens.is_any_of(at + 1, &["atomic"]);
     (0..tokens.all.len()).find(|at| begins(*at))
 }
 
@@ -53,7 +53,7 @@ fn mark_parameters(query: &mut Query) {
 }
 
 /// Gives the parameters in a deparsed query their names, and removes the name of each unnamed output column.
-fn with_names(text: &str, function: &Function) -> String {
+fn with_parameter_names(text: &str, function: &Function) -> String {
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
     let names = Vec::from_iter((0..function.argnames.len()).filter(is_input).map(|at| &function.argnames[at]));
     let (tokens, mut edits) = (Tokens::new(text), Edits::default());
@@ -67,12 +67,12 @@ fn with_names(text: &str, function: &Function) -> String {
         };
         edits.replace(tokens.span(at..at + 1), text);
     }
-    let mut at = tokens.until(0, &["as"]);
-    while tokens.is(at, &["as"]) {
+    let mut at = tokens.scan_until(0, &["as"]);
+    while tokens.is_any_of(at, &["as"]) {
         if tokens.word(at + 1) == "\"?column?\"" {
             edits.replace(tokens.span(at - 1..at).end..tokens.span(at..at + 2).end, String::new());
         }
-        at = tokens.until(at + 1, &["as"]);
+        at = tokens.scan_until(at + 1, &["as"]);
     }
     edits.apply(text).unwrap_or_else(|| text.to_owned())
 }
@@ -80,8 +80,8 @@ fn with_names(text: &str, function: &Function) -> String {
 impl AnalyzerCatalog {
     /// Returns a copy of this catalog in which the BEGIN ATOMIC body of `function` is the one statement `text`.
     fn with_body(&self, function: &Function, text: &str) -> Result<AnalyzerCatalog> {
-        let tokens = Tokens::new(&function.body.as_ref().ok_or_else(unsupported)?.text);
-        let head = source(&tokens, 0..atomic_start(&tokens).ok_or_else(unsupported)?);
+        let tokens = Tokens::new(&function.body.as_ref().ok_or_else(unsupported_error)?.text);
+        let head = source_text(&tokens, 0..begin_atomic_index(&tokens).ok_or_else(unsupported_error)?);
         self.with_definition(function, &format!("{head} BEGIN ATOMIC {text}; END"))
     }
 
@@ -95,7 +95,7 @@ impl AnalyzerCatalog {
     }
 
     /// Runs `pg_get_functiondef` or `pg_get_function_sqlbody`.
-    pub(super) fn shown_function(
+    pub(super) fn deparse_function(
         &self,
         definition_function: DefinitionFunction,
         oid: u32,
@@ -103,37 +103,37 @@ impl AnalyzerCatalog {
     ) -> Result<Option<String>> {
         let function = self.catalog().function(oid).filter(|candidate| candidate.src.is_empty());
         let Some((function, body)) = function.and_then(|function| Some((function, function.body.as_ref()?))) else {
-            return self.shown_with(definition_function, oid, false, session_snapshot);
+            return self.deparse_definition(definition_function, oid, false, session_snapshot);
         };
         let tokens = Tokens::new(&body.text);
-        let Some(begin) = atomic_start(&tokens) else {
-            return self.with_return_body(definition_function, function, &tokens, session_snapshot);
+        let Some(begin) = begin_atomic_index(&tokens) else {
+            return self.deparse_return_body(definition_function, function, &tokens, session_snapshot);
         };
         let deparser = StatementDeparser {
             names: self,
-            definition: Definition::Function(function),
+            definition: EnclosingDefinition::Function(function),
             session_snapshot,
             pretty: false,
         };
         let (mut text, mut at) = ("BEGIN ATOMIC\n".to_owned(), begin + 2);
         while at + 1 < tokens.all.len() {
-            let end = tokens.until(at, &[]);
+            let end = tokens.scan_until(at, &[]);
             if at < end {
-                text += &indented(&deparser.statement(&Tokens::new(source(&tokens, at..end)), "")?, 1);
+                text += &indented(&deparser.deparse_statement(&Tokens::new(source_text(&tokens, at..end)), "")?, 1);
                 text += ";\n";
             }
             at = end + 1;
         }
         let frame = self
             .with_body(function, "SELECT")?
-            .shown_with(definition_function, oid, false, session_snapshot)?
-            .ok_or_else(unsupported)?;
-        let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported)?;
-        Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported)?.1)))
+            .deparse_definition(definition_function, oid, false, session_snapshot)?
+            .ok_or_else(unsupported_error)?;
+        let (head, rest) = frame.rsplit_once("BEGIN ATOMIC\n").ok_or_else(unsupported_error)?;
+        Ok(Some(format!("{head}{text}{}", rest.split_once(";\n").ok_or_else(unsupported_error)?.1)))
     }
 
-    /// Like [`Self::shown_function`], for a RETURN body, which is shown on one line.
-    fn with_return_body(
+    /// Like [`Self::deparse_function`], for a RETURN body, which is shown on one line.
+    fn deparse_return_body(
         &self,
         definition_function: DefinitionFunction,
         function: &Function,
@@ -141,22 +141,24 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
         // The rupg library cannot print every body by itself, and then supplies only the text around it.
-        let deparsed = self.shown_with(definition_function, function.oid, false, session_snapshot).or_else(|_| {
-            let frame = format!("{} RETURN NULL", source(tokens, 0..tokens.until(0, &["return"])));
-            self.with_definition(function, &frame)?.shown_with(
-                definition_function,
-                function.oid,
-                false,
-                session_snapshot,
-            )
-        })?;
-        let runtime = Runtime::naming(session_snapshot, self);
+        let deparsed =
+            self.deparse_definition(definition_function, function.oid, false, session_snapshot).or_else(|_| {
+                let frame = format!("{} RETURN NULL", source_text(tokens, 0..tokens.scan_until(0, &["return"])));
+                self.with_definition(function, &frame)?.deparse_definition(
+                    definition_function,
+                    function.oid,
+                    false,
+                    session_snapshot,
+                )
+            })?;
+        let runtime = Runtime::for_analysis(session_snapshot, self);
         let (Some(deparsed), Some(SqlBody::Return(value))) =
             (&deparsed, rupg_analyze::function_sqlbody(&runtime, function.oid)?)
         else {
             return Ok(deparsed);
         };
-        let written = format!("SELECT {}", source(tokens, tokens.until(0, &["return"]) + 1..tokens.all.len()));
+        let written =
+            format!("SELECT {}", source_text(tokens, tokens.scan_until(0, &["return"]) + 1..tokens.all.len()));
         let mut query = with_wait_policies(select_of(value), &written, self)?;
         mark_parameters(&mut query);
         let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime);
@@ -164,7 +166,7 @@ impl AnalyzerCatalog {
         if uncorrected.is_ok_and(|uncorrected| uncorrected.ends_with(&text)) {
             return Ok(Some(deparsed.clone()));
         }
-        let text = with_names(&text, function);
+        let text = with_parameter_names(&text, function);
         let (text_tokens, frame) = (Tokens::new(&text), Tokens::new(deparsed));
         let gap = |at: usize| {
             if text_tokens.all[at - 1].end < text_tokens.all[at].start && text_tokens.word(at - 1) != "(" {
@@ -174,7 +176,7 @@ impl AnalyzerCatalog {
             }
         };
         let flat = String::from_iter((1..text_tokens.all.len()).flat_map(|at| [gap(at), text_tokens.word(at)]));
-        let body = frame.span(frame.until(0, &["return"])..frame.all.len());
+        let body = frame.span(frame.scan_until(0, &["return"])..frame.all.len());
         Ok(Some(format!("{}RETURN{flat}{}", &deparsed[..body.start], &deparsed[body.end..])))
     }
 }
@@ -182,16 +184,19 @@ impl AnalyzerCatalog {
 impl StatementDeparser<'_> {
     /// Deparses a query that may read the function's parameters. Each WITH query that writes is shown as a SELECT of
     /// [`WRITE_MARKER`]. The result begins with a space.
-    pub(super) fn query_of_function(&self, function: &Function, text: &str) -> Result<String> {
+    pub(super) fn deparse_function_query(&self, function: &Function, text: &str) -> Result<String> {
         let names = self.names.with_body(function, text)?;
-        let body = rupg_analyze::function_sqlbody(&Runtime::naming(self.session_snapshot, &names), function.oid)?;
-        let Some(SqlBody::Atomic(mut queries)) = body else { return Err(unsupported()) };
-        let mut query = queries.pop().ok_or_else(unsupported)?;
+        let body = rupg_analyze::function_sqlbody(&Runtime::for_analysis(self.session_snapshot, &names), function.oid)?;
+        let Some(SqlBody::Atomic(mut queries)) = body else { return Err(unsupported_error()) };
+        let mut query = queries.pop().ok_or_else(unsupported_error)?;
         for cte in query.ctes.iter_mut().filter(|cte| cte.query.write.is_some()) {
             *cte.query = select_of(Expr::new(ExprKind::Const(Value::Text(WRITE_MARKER.to_owned())), oid::TEXT));
         }
         let mut query = with_wait_policies(query, text, &names)?;
         mark_parameters(&mut query);
-        Ok(format!(" {}", with_names(names.deparsed_query(query, &[], self.session_snapshot)?.trim_start(), function)))
+        Ok(format!(
+            " {}",
+            with_parameter_names(names.deparsed_query(query, &[], self.session_snapshot)?.trim_start(), function)
+        ))
     }
 }

@@ -71,7 +71,7 @@ fn remove_inherited_marks(query: &mut Query, strength: LockClauseStrength) {
 fn mark_locks(query: &mut Query) {
     let mut arguments = vec![constant(LOCKS)];
     for mark in std::mem::take(&mut query.row_marks) {
-        let (strength, policy) = wait_policy::split(mark.strength);
+        let (strength, policy) = wait_policy::unpack_row_mark(mark.strength);
         let wait = match policy {
             WaitPolicy::Block => "",
             WaitPolicy::Skip => " SKIP LOCKED",
@@ -91,7 +91,7 @@ fn mark_locks(query: &mut Query) {
 }
 
 /// Adds the markers to a query, which is afterwards good only for deparsing.
-pub(super) fn add(query: &mut Query) {
+pub(super) fn add_markers(query: &mut Query) {
     visit_mut(query, &mut |query| {
         for expr in query.exprs_mut() {
             expr.each_mut(0, &mut |expr, depth| {
@@ -108,9 +108,9 @@ pub(super) fn add(query: &mut Query) {
 }
 
 /// Adds the edits for a marker of locks. Its COALESCE is token `call`, and its further arguments begin at `at`.
-fn write_locks(tokens: &Tokens<'_>, call: usize, mut at: usize, edits: &mut Edits) {
+fn add_lock_edits(tokens: &Tokens<'_>, call: usize, mut at: usize, edits: &mut Edits) {
     let (start, end) = (|at: usize| tokens.span(at..at + 1).start, |at: usize| tokens.span(at..at + 1).end);
-    let (has_ties, close) = (tokens.word(call - 1) == "(", tokens.until(at, &[]));
+    let (has_ties, close) = (tokens.word(call - 1) == "(", tokens.scan_until(at, &[]));
     let keyword = call - if has_ties { 3 } else { 1 };
     let (indent, mut clauses) = (&tokens.text[end(keyword - 1)..start(keyword)], String::new());
     // Each clause has the tokens `'…' :: text , name . * ,`.
@@ -130,7 +130,7 @@ fn write_locks(tokens: &Tokens<'_>, call: usize, mut at: usize, edits: &mut Edit
 }
 
 /// Replaces the markers in a deparsed text.
-pub(super) fn write(text: String) -> String {
+pub(super) fn replace_markers(text: String) -> String {
     let (tokens, mut edits) = (Tokens::new(&text), Edits::default());
     let (start, end) = (|at: usize| tokens.span(at..at + 1).start, |at: usize| tokens.span(at..at + 1).end);
     for call in (0..tokens.all.len()).filter(|at| tokens.word(*at) == "COALESCE") {
@@ -140,9 +140,9 @@ pub(super) fn write(text: String) -> String {
             && matches!(tokens.word(call.wrapping_sub(1)), "LIMIT" | "(")
             && tokens.word(first).starts_with("'FOR ")
         {
-            write_locks(&tokens, call, first, &mut edits);
-        } else if marker == CAST && tokens.word(tokens.until(first, &[","]) + 1) == "NULL" {
-            let (comma, close) = (tokens.until(first, &[","]), tokens.until(first, &[]));
+            add_lock_edits(&tokens, call, first, &mut edits);
+        } else if marker == CAST && tokens.word(tokens.scan_until(first, &[","]) + 1) == "NULL" {
+            let (comma, close) = (tokens.scan_until(first, &[","]), tokens.scan_until(first, &[]));
             edits.replace(start(call)..start(first), String::new());
             edits.replace(start(comma)..end(comma + 1), String::new());
             edits.replace(tokens.span(close..close + 1), String::new());

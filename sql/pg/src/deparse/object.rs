@@ -10,7 +10,7 @@ use crate::{
     catalog::{aliases, types},
     deparse::domains::DomainChange,
     oids::{self, object_of},
-    parse::parsed::{not_yet, qualified, quoted},
+    parse::parsed::{not_yet, qualified_name, quoted},
     runtime::Runtime,
 };
 
@@ -40,7 +40,7 @@ impl AnalyzerCatalog {
         let statements =
             statements.ok_or_else(|| not_yet(&format!("such a change of what {} is made of", found.name)))?;
         let marked = statements.into_iter().map(|text| aliases::with_markers_of(text, &stored.join("\n")));
-        Ok(marked.chain(now.not_valid_marks(id)).chain(now.comment_statements(id)).collect())
+        Ok(marked.chain(now.not_valid_statements(id)).chain(now.comment_statements(id)).collect())
     }
 
     /// Returns the COMMENT statements for object `id`, including those on its columns.
@@ -50,16 +50,17 @@ impl AnalyzerCatalog {
     }
 
     fn view_statements(&self, oid: u32, now: &AnalyzerCatalog) -> Result<Option<Vec<String>>> {
-        let (Some(view), Some(name)) = (now.catalog().relation(oid), now.name_at(Address::relation(oid), &[])) else {
+        let (Some(view), Some(name)) = (now.catalog().relation(oid), now.object_name(Address::relation(oid), &[]))
+        else {
             return Ok(None);
         };
-        let Some(query) = self.query_of_view(oid, now, &SessionSnapshot::without_path())? else { return Ok(None) };
+        let Some(query) = self.deparse_view_query(oid, now, &SessionSnapshot::without_path())? else { return Ok(None) };
         let options =
             if view.options.is_empty() { String::new() } else { format!(" WITH ({})", view.options.join(", ")) };
         let mut statements = vec![format!("CREATE VIEW {name}{options} AS {query}")];
         for default in now.catalog().defaults().filter(|default| default.relation == oid) {
             let column = view.column(default.column).map(|column| quoted(&column.name)).unwrap_or_default();
-            let default_text = now.shown_expression(&default.expr, oid, &[])?.plain;
+            let default_text = now.deparse_expression(&default.expr, oid, &[])?.plain;
             statements.push(format!("ALTER VIEW {name} ALTER COLUMN {column} SET DEFAULT {default_text}"));
         }
         Ok(Some(statements))
@@ -73,7 +74,7 @@ impl AnalyzerCatalog {
         };
         let verbs = [(b'D', "DISABLE"), (b'A', "ENABLE ALWAYS"), (b'R', "ENABLE REPLICA")];
         let switch = verbs.into_iter().find(|(letter, _)| *letter == trigger.enabled).and_then(|(_, verb)| {
-            let table = self.name_at(Address::relation(trigger.relation), &[])?;
+            let table = self.object_name(Address::relation(trigger.relation), &[])?;
             Some(format!("ALTER TABLE {table} {verb} TRIGGER {}", quoted(&trigger.name)))
         });
         Ok(Some(std::iter::once(text).chain(switch).collect()))
@@ -85,10 +86,10 @@ impl AnalyzerCatalog {
         let catalog = self.catalog();
         let row = self.addresses(id).first().and_then(|address| catalog.type_by_oid(address.oid));
         let (Some(row), Some(Object { schema, name, .. })) = (row, self.object(id)) else { return Ok(None) };
-        let (name, session_snapshot) = (qualified(&schema, &name), SessionSnapshot::without_path());
+        let (name, session_snapshot) = (qualified_name(&schema, &name), SessionSnapshot::without_path());
         let typed = |oid: u32, type_mod: i32| match object_of(oid).or(oids::table_of(oid)) {
-            Some(_) if type_mod < 0 => self.name_at(Address::new(PG_TYPE, oid), &[]).unwrap_or_default(),
-            _ => types::shown_with(oid, type_mod, &Runtime::naming(&session_snapshot, self)),
+            Some(_) if type_mod < 0 => self.object_name(Address::new(PG_TYPE, oid), &[]).unwrap_or_default(),
+            _ => types::format_with_typmod(oid, type_mod, &Runtime::for_analysis(&session_snapshot, self)),
         };
         let composite = catalog.relation(row.relation).filter(|relation| relation.kind == RelKind::Composite);
         Ok(match (&row.domain, composite, &row.range) {
@@ -111,7 +112,7 @@ impl AnalyzerCatalog {
     }
 
     fn comment_statement(&self, address: Address, text: &str) -> Option<String> {
-        let (catalog, name) = (self.catalog(), |address| self.name_at(address, &[]));
+        let (catalog, name) = (self.catalog(), |address| self.object_name(address, &[]));
         let subject = match address.class {
             PG_CLASS if address.column == 0 => format!("VIEW {}", name(address)?),
             PG_CLASS => {
@@ -137,7 +138,7 @@ impl AnalyzerCatalog {
                 let rule = catalog.rule(address.oid)?;
                 format!("RULE {} ON {}", quoted(&rule.name), name(Address::relation(rule.relation))?)
             }
-            _ => self.generated_subject(address)?,
+            _ => self.generated_comment_target(address)?,
         };
         Some(format!("COMMENT ON {subject} IS '{}'", text.replace('\'', "''")))
     }

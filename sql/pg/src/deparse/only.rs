@@ -17,21 +17,21 @@ use crate::{
 pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
 
 /// Returns a placeholder name. It contains a NUL, so that it cannot occur in a statement.
-fn stand_in(number: usize) -> String {
+fn placeholder_name(number: usize) -> String {
     format!("\0{number}")
 }
 
 /// Replaces each `ONLY table` in a query with a placeholder name, because the deparser would omit the keyword ONLY.
 /// Returns the replaced tables. The query is afterwards good only for deparsing, as its views may have lost their
 /// expanded subqueries.
-pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
+pub(crate) fn replace_only_tables(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
     let mut marked = Vec::new();
     let mut copy = query.clone();
     visit_mut(&mut copy, &mut |query| {
         for relation in query.relations.iter_mut().filter(|relation| relation.oid != 0) {
             relation.subquery = None;
             if relation.only {
-                let name = stand_in(marked.len());
+                let name = placeholder_name(marked.len());
                 relation.cte = Some(CteRef { name, work: None, write: None, origins: Vec::new(), transition: false });
                 marked.push((relation.oid, relation.alias.is_none()));
             }
@@ -52,9 +52,9 @@ pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTable
 
 impl OnlyTables {
     /// Replaces the placeholders in the deparsed `text` with `ONLY table`.
-    pub(crate) fn write(&self, mut text: String) -> String {
+    pub(crate) fn restore_in_text(&self, mut text: String) -> String {
         for (number, (name, alias)) in self.0.iter().enumerate() {
-            let Some((before, behind)) = text.split_once(&quoted(&stand_in(number))) else { continue };
+            let Some((before, behind)) = text.split_once(&quoted(&placeholder_name(number))) else { continue };
             let bare = alias.as_ref().and_then(|alias| behind.strip_prefix(alias.as_str()));
             text =
                 format!("{before}ONLY {name}{}", bare.filter(|rest| !rest.starts_with(['_', '('])).unwrap_or(behind));

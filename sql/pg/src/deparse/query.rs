@@ -5,14 +5,14 @@ use rupg_common::{Error, Result};
 use rupg_sql::nodes::Node;
 
 use super::{
-    display::{Display, tidied},
+    display::{DeparsePreparer, strip_coalesce_markers},
     markers, only,
 };
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::{merged_columns, wait_policy},
     parse::{
-        collate::Parentheses,
+        collate::ParenthesesMode,
         parsed::parse,
         tokens::{Edits, Tokens},
     },
@@ -44,20 +44,20 @@ impl AnalyzerCatalog {
             let shown_names = query.targets.iter().enumerate().map(|(at, target)| columns.get(at).unwrap_or(&target.name));
             single.values.is_none() || !own_names.eq(shown_names)
         });
-        self.print(query, columns, needs_second_entry, session_snapshot)
+        self.deparse_as_view(query, columns, needs_second_entry, session_snapshot)
     }
 
     /// Returns the WHERE condition of a query over one table, in the format of an expression of that table.
     pub(super) fn deparsed_condition(&self, query: Query, session_snapshot: &SessionSnapshot) -> Result<String> {
-        let text = self.print(query, &[], false, session_snapshot)?;
+        let text = self.deparse_as_view(query, &[], false, session_snapshot)?;
         let tokens = Tokens::new(&text);
-        let keyword = tokens.until(0, &["where"]);
+        let keyword = tokens.scan_until(0, &["where"]);
         // The lines of a subquery or of CASE are indented by one level less than in a view.
         let clause = unindented(&text[tokens.span(keyword..keyword + 1).start..]);
         Ok(clause.trim_start_matches("WHERE").trim_start_matches(' ').to_owned())
     }
 
-    fn print(
+    fn deparse_as_view(
         &self,
         mut query: Query,
         columns: &[String],
@@ -65,21 +65,22 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<String> {
         const HEAD: &str = "CREATE VIEW v AS ";
-        let mut display = Display::new(self, &session_snapshot.schemas);
-        display.query(&mut query);
+        let mut display = DeparsePreparer::new(self, &session_snapshot.schemas);
+        display.prepare_query(&mut query);
         merged_columns::make_unique(&mut query);
         merged_columns::keep_in_set_operations(&mut query);
-        markers::add(&mut query);
+        markers::add_markers(&mut query);
         let names = display.finish()?;
-        let runtime = Runtime::naming(session_snapshot, &names);
-        let only = only::mark(&mut query, &runtime)?;
+        let runtime = Runtime::for_analysis(session_snapshot, &names);
+        let only = only::replace_only_tables(&mut query, &runtime)?;
         if needs_second_entry {
             query.relations.push(query.relations[0].clone());
         }
-        let text = only.write(tidied(&rupg_func::view_statement(&query, "v", columns, &runtime)?));
-        let text = names.completed_text(&text, Parentheses::All, &session_snapshot.schemas);
+        let text =
+            only.restore_in_text(strip_coalesce_markers(&rupg_func::view_statement(&query, "v", columns, &runtime)?));
+        let text = names.finish_deparsed_text(&text, ParenthesesMode::All, &session_snapshot.schemas);
         let text = text.strip_prefix(HEAD).ok_or_else(|| Error::internal("a deparsed query has no text"))?;
-        names.with_aggregates(&markers::write(text.to_owned()), &session_snapshot.schemas)
+        names.qualify_aggregates(&markers::replace_markers(text.to_owned()), &session_snapshot.schemas)
     }
 }
 

@@ -26,7 +26,7 @@ const WRITES: [&str; 4] = ["insert", "update", "delete", "merge"];
 
 /// The definition that a statement is part of.
 #[derive(Clone, Copy)]
-pub(super) enum Definition<'a> {
+pub(super) enum EnclosingDefinition<'a> {
     Rule(&'a Rule),
     Function(&'a Function),
 }
@@ -34,23 +34,23 @@ pub(super) enum Definition<'a> {
 /// Deparses the statements of one definition.
 pub(super) struct StatementDeparser<'a> {
     pub names: &'a AnalyzerCatalog,
-    pub definition: Definition<'a>,
+    pub definition: EnclosingDefinition<'a>,
     /// The session settings to deparse under, including the caller's search path.
     pub session_snapshot: &'a SessionSnapshot,
     /// Omit unnecessary parentheses.
     pub pretty: bool,
 }
 
-pub(super) fn unsupported() -> Error {
+pub(super) fn unsupported_error() -> Error {
     not_yet("the deparsed form of this definition")
 }
 
-pub(super) fn source<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
+pub(super) fn source_text<'a>(tokens: &Tokens<'a>, range: Range<usize>) -> &'a str {
     &tokens.text[tokens.span(range)]
 }
 
 /// Returns the token range of each item of the comma-separated list that begins at token `start`.
-pub(super) fn items(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
+pub(super) fn list_item_ranges(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
     let item = |start: usize| start..tokens.target_end(start);
     std::iter::successors(Some(item(start)), |last| (tokens.word(last.end) == ",").then(|| item(last.end + 1)))
         .collect()
@@ -59,8 +59,8 @@ pub(super) fn items(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
 /// Returns the select list of a deparsed query.
 pub(super) fn select_list(query: &str) -> &str {
     let tokens = Tokens::new(query);
-    let first = tokens.until(0, &["select"]) + 1;
-    source(&tokens, first..items(&tokens, first).last().map_or(first, |item| item.end))
+    let first = tokens.scan_until(0, &["select"]) + 1;
+    source_text(&tokens, first..list_item_ranges(&tokens, first).last().map_or(first, |item| item.end))
 }
 
 /// Indents each line of a deparsed text but the first by `width` more spaces. Line breaks in constants stay as they are.
@@ -73,46 +73,55 @@ pub(super) fn indented(text: &str, width: usize) -> String {
 }
 
 /// Returns the index of a statement's first token after its WITH clause.
-fn verb(tokens: &Tokens<'_>) -> usize {
-    if tokens.is(0, &["with"]) { tokens.until(0, &[&WRITES[..], &["select", "values"]].concat()) } else { 0 }
+fn main_keyword_index(tokens: &Tokens<'_>) -> usize {
+    if tokens.is_any_of(0, &["with"]) {
+        tokens.scan_until(0, &[&WRITES[..], &["select", "values"]].concat())
+    } else {
+        0
+    }
 }
 
 impl StatementDeparser<'_> {
     /// Deparses a query. The result begins with a space.
-    pub(super) fn query(&self, text: &str) -> Result<String> {
+    pub(super) fn deparse_query(&self, text: &str) -> Result<String> {
         match self.definition {
-            Definition::Rule(rule) => self.query_of_rule(rule, text),
-            Definition::Function(function) => self.query_of_function(function, text),
+            EnclosingDefinition::Rule(rule) => self.deparse_rule_query(rule, text),
+            EnclosingDefinition::Function(function) => self.deparse_function_query(function, text),
         }
     }
 
     /// Deparses a statement. If it is itself a WITH query, `outer` is a WITH clause of the queries before it.
-    pub(super) fn statement(&self, tokens: &Tokens<'_>, outer: &str) -> Result<String> {
-        let verb = verb(tokens);
-        let with_clause = source(tokens, 0..verb);
-        let text = if tokens.is(verb, &WRITES) {
+    pub(super) fn deparse_statement(&self, tokens: &Tokens<'_>, outer: &str) -> Result<String> {
+        let verb = main_keyword_index(tokens);
+        let with_clause = source_text(tokens, 0..verb);
+        let text = if tokens.is_any_of(verb, &WRITES) {
             let with = match (outer, with_clause) {
                 ("", with) | (with, "") => with.to_owned(),
-                _ => format!("{outer}, {}", source(tokens, 1 + usize::from(tokens.is(1, &["recursive"]))..verb)),
+                _ => format!(
+                    "{outer}, {}",
+                    source_text(tokens, 1 + usize::from(tokens.is_any_of(1, &["recursive"]))..verb)
+                ),
             };
             let head = if with_clause.is_empty() {
                 " SELECT".to_owned()
             } else {
-                self.query(&format!("{with_clause} SELECT"))?
+                self.deparse_query(&format!("{with_clause} SELECT"))?
             };
-            let head = head.strip_suffix("SELECT").ok_or_else(unsupported)?;
-            format!("{head}{}", self.write(source(tokens, verb..tokens.all.len()), &with)?)
-        } else if tokens.is(0, &["values"]) && items(tokens, 1).last().is_some_and(|row| row.end == tokens.all.len()) {
-            self.values(tokens)?
+            let head = head.strip_suffix("SELECT").ok_or_else(unsupported_error)?;
+            format!("{head}{}", self.deparse_write(source_text(tokens, verb..tokens.all.len()), &with)?)
+        } else if tokens.is_any_of(0, &["values"])
+            && list_item_ranges(tokens, 1).last().is_some_and(|row| row.end == tokens.all.len())
+        {
+            self.deparse_values(tokens)?
         } else {
-            self.query(tokens.text)?
+            self.deparse_query(tokens.text)?
         };
-        self.with_writes(text, tokens, verb)
+        self.restore_modifying_ctes(text, tokens, verb)
     }
 
     /// Replaces each [`WRITE_MARKER`] in the deparsed `text` with the WITH query that it stands for. The WITH clause
     /// ends at token `verb` of the source.
-    fn with_writes(&self, text: String, tokens: &Tokens<'_>, verb: usize) -> Result<String> {
+    fn restore_modifying_ctes(&self, text: String, tokens: &Tokens<'_>, verb: usize) -> Result<String> {
         let (shown_tokens, mut edits) = (Tokens::new(&text), Edits::default());
         let mut markers =
             (1..shown_tokens.all.len()).filter(|at| shown_tokens.word(*at).trim_matches('\'') == WRITE_MARKER);
@@ -122,18 +131,18 @@ impl StatementDeparser<'_> {
                 at += 1;
                 continue;
             }
-            let close = tokens.until(at + 1, &[]);
-            if tokens.is(at - 1, &["as"]) || tokens.word(at - 1).eq_ignore_ascii_case("materialized") {
-                let inner = Tokens::new(source(tokens, at + 1..close));
-                if inner.is(self::verb(&inner), &WRITES) {
-                    let marker = markers.next().ok_or_else(unsupported)?;
-                    let written = indented(&self.statement(&inner, source(tokens, 0..earlier))?, 8);
+            let close = tokens.scan_until(at + 1, &[]);
+            if tokens.is_any_of(at - 1, &["as"]) || tokens.word(at - 1).eq_ignore_ascii_case("materialized") {
+                let inner = Tokens::new(source_text(tokens, at + 1..close));
+                if inner.is_any_of(self::main_keyword_index(&inner), &WRITES) {
+                    let marker = markers.next().ok_or_else(unsupported_error)?;
+                    let written = indented(&self.deparse_statement(&inner, source_text(tokens, 0..earlier))?, 8);
                     edits.replace(
-                        shown_tokens.span(marker - 1..shown_tokens.until(marker, &[])),
+                        shown_tokens.span(marker - 1..shown_tokens.scan_until(marker, &[])),
                         written.trim_start().to_owned(),
                     );
                 }
-                earlier = tokens.until(close + 1, &[","]).min(verb);
+                earlier = tokens.scan_until(close + 1, &[","]).min(verb);
             }
             at = close + 1;
         }

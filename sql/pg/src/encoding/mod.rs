@@ -8,7 +8,7 @@ use std::{borrow::Cow, sync::OnceLock};
 
 use rupg_common::{Error, Result, SqlState};
 
-use self::table::{ByteLayout, Table, push_code};
+use self::table::{ByteLayout, ConversionTable, push_code};
 
 /// The encodings that need a conversion: PostgreSQL's name, the label of the nearest encoding in `encoding_rs`, and the
 /// form.
@@ -51,14 +51,14 @@ const CONVERTED: &[(&str, &str, ByteLayout)] = &[
 ];
 
 /// The table of each of [`CONVERTED`], built at its first use.
-static TABLES: [OnceLock<Table>; CONVERTED.len()] = [const { OnceLock::new() }; CONVERTED.len()];
+static TABLES: [OnceLock<ConversionTable>; CONVERTED.len()] = [const { OnceLock::new() }; CONVERTED.len()];
 
 /// A character encoding. The default is UTF-8.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Encoding(Kind);
+pub struct Encoding(EncodingKind);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Kind {
+enum EncodingKind {
     #[default]
     Utf8,
     /// SQL_ASCII: bytes pass unchanged, and must be UTF-8.
@@ -71,12 +71,12 @@ fn format_bytes(bytes: &[u8]) -> String {
     Vec::from_iter(bytes.iter().map(|byte| format!("0x{byte:02x}"))).join(" ")
 }
 
-fn invalid(encoding: &str, bytes: &[u8]) -> Error {
+fn invalid_bytes_error(encoding: &str, bytes: &[u8]) -> Error {
     let message = format!("invalid byte sequence for encoding \"{encoding}\": {}", format_bytes(bytes));
     Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
 }
 
-fn untranslatable(bytes: &[u8], from: &str, to: &str) -> Error {
+fn untranslatable_error(bytes: &[u8], from: &str, to: &str) -> Error {
     let character = format!("character with byte sequence {} in encoding \"{from}\"", format_bytes(bytes));
     Error::new(SqlState::UNTRANSLATABLE_CHARACTER, format!("{character} has no equivalent in encoding \"{to}\""))
 }
@@ -87,9 +87,9 @@ impl Encoding {
     pub fn named(name: &str) -> Result<Option<Encoding>> {
         let Some(name) = rupg_func::encoding(name) else { return Ok(None) };
         Ok(Some(Encoding(match (name, CONVERTED.iter().position(|(candidate, ..)| *candidate == name)) {
-            (_, Some(at)) => Kind::Converted(at),
-            ("UTF8", _) => Kind::Utf8,
-            ("SQL_ASCII", _) => Kind::Unconverted,
+            (_, Some(at)) => EncodingKind::Converted(at),
+            ("UTF8", _) => EncodingKind::Utf8,
+            ("SQL_ASCII", _) => EncodingKind::Unconverted,
             _ => {
                 let message = format!("the encoding {name} is not supported yet");
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -100,55 +100,55 @@ impl Encoding {
     /// Returns PostgreSQL's name of the encoding.
     pub fn name(self) -> &'static str {
         match self.0 {
-            Kind::Utf8 => "UTF8",
-            Kind::Unconverted => "SQL_ASCII",
-            Kind::Converted(at) => CONVERTED[at].0,
+            EncodingKind::Utf8 => "UTF8",
+            EncodingKind::Unconverted => "SQL_ASCII",
+            EncodingKind::Converted(at) => CONVERTED[at].0,
         }
     }
 
     /// Returns whether text in this encoding may differ from its UTF-8.
     pub fn converts(self) -> bool {
-        matches!(self.0, Kind::Converted(_))
+        matches!(self.0, EncodingKind::Converted(_))
     }
 
     /// Returns whether the encoding is not UTF-8, and has characters of several bytes.
     pub(crate) fn is_multibyte(self) -> bool {
-        matches!(self.0, Kind::Converted(at) if CONVERTED[at].2 != ByteLayout::Single)
+        matches!(self.0, EncodingKind::Converted(at) if CONVERTED[at].2 != ByteLayout::Single)
     }
 
     /// Returns what converting `bytes` needs; `None` if they stay as they are.
-    fn conversion(self, bytes: &[u8]) -> Option<(ByteLayout, &'static Table)> {
-        let Kind::Converted(at) = self.0 else { return None };
+    fn conversion_table(self, bytes: &[u8]) -> Option<(ByteLayout, &'static ConversionTable)> {
+        let EncodingKind::Converted(at) = self.0 else { return None };
         let (name, label, form) = CONVERTED[at];
         let standard = || encoding_rs::Encoding::for_label(label.as_bytes()).expect("the Encoding Standard has it");
-        (!bytes.is_ascii()).then(|| (form, TABLES[at].get_or_init(|| Table::new(name, form, standard()))))
+        (!bytes.is_ascii()).then(|| (form, TABLES[at].get_or_init(|| ConversionTable::new(name, form, standard()))))
     }
 
     /// Converts text in this encoding to UTF-8. Fails with 22021 for malformed bytes, and with 22P05 for a code without
     /// a character. Text that needs no conversion is not checked.
     pub fn decode(self, bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
-        if self.conversion(bytes).is_none() {
+        if self.conversion_table(bytes).is_none() {
             return Ok(Cow::Borrowed(bytes));
         }
         let mut out = Vec::with_capacity(2 * bytes.len());
         match self.decode_prefix(bytes, &mut out)? {
             [] => Ok(Cow::Owned(out)),
-            incomplete => Err(invalid(self.name(), incomplete)),
+            incomplete => Err(invalid_bytes_error(self.name(), incomplete)),
         }
     }
 
     /// Like [`Encoding::decode`], for a piece of a stream. Appends to `out`, also up to an error. Returns the bytes of
     /// an incomplete last character.
     pub fn decode_prefix<'a>(self, mut rest: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8]> {
-        let Some((form, table)) = self.conversion(rest) else {
+        let Some((form, table)) = self.conversion_table(rest) else {
             out.extend_from_slice(rest);
             return Ok(&[]);
         };
         while let Some(code) = rest.split_off(..form.length(rest)) {
             let character = match code {
                 [ascii @ 0..=0x7f] => char::from(*ascii),
-                _ if !form.is_valid(code) => return Err(invalid(self.name(), code)),
-                _ => table.character(code).ok_or_else(|| untranslatable(code, self.name(), "UTF8"))?,
+                _ if !form.is_valid(code) => return Err(invalid_bytes_error(self.name(), code)),
+                _ => table.character(code).ok_or_else(|| untranslatable_error(code, self.name(), "UTF8"))?,
             };
             out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
@@ -156,13 +156,13 @@ impl Encoding {
     }
 
     /// Counts the characters of text in this encoding, which must be multibyte. Fails with 22021 for malformed bytes.
-    pub(crate) fn count(self, mut rest: &[u8]) -> Result<usize> {
+    pub(crate) fn count_characters(self, mut rest: &[u8]) -> Result<usize> {
         let (form, mut count) =
-            (if let Kind::Converted(at) = self.0 { CONVERTED[at].2 } else { ByteLayout::Single }, 0);
+            (if let EncodingKind::Converted(at) = self.0 { CONVERTED[at].2 } else { ByteLayout::Single }, 0);
         while !rest.is_empty() {
             let code = rest.split_off(..form.length(rest).min(rest.len())).unwrap_or_default();
             if !matches!(code, [1..=0x7f]) && !form.is_valid(code) {
-                return Err(invalid(self.name(), code));
+                return Err(invalid_bytes_error(self.name(), code));
             }
             count += 1;
         }
@@ -171,7 +171,9 @@ impl Encoding {
 
     /// Converts UTF-8 to this encoding. Fails with 22P05 for a character that the encoding lacks.
     pub fn encode(self, text: &[u8]) -> Result<Cow<'_, [u8]>> {
-        self.encode_with(text, |character| Err(untranslatable(character.to_string().as_bytes(), "UTF8", self.name())))
+        self.encode_with(text, |character| {
+            Err(untranslatable_error(character.to_string().as_bytes(), "UTF8", self.name()))
+        })
     }
 
     /// Like [`Encoding::encode`], but writes `?` for a character that the encoding lacks.
@@ -180,7 +182,7 @@ impl Encoding {
     }
 
     fn encode_with(self, text: &[u8], missing: impl Fn(char) -> Result<u32>) -> Result<Cow<'_, [u8]>> {
-        let Some((_, table)) = self.conversion(text) else { return Ok(Cow::Borrowed(text)) };
+        let Some((_, table)) = self.conversion_table(text) else { return Ok(Cow::Borrowed(text)) };
         let mut out = Vec::with_capacity(text.len());
         for character in String::from_utf8_lossy(text).chars() {
             match character.is_ascii() {
@@ -194,7 +196,7 @@ impl Encoding {
     /// Replaces the characters that this encoding writes as ASCII, as SJIS writes `¥` as `\`. Text must pass through
     /// this before its special characters are escaped.
     pub fn fold_ascii(self, text: &mut String) {
-        let Some((ByteLayout::ShiftJis, table)) = self.conversion(text.as_bytes()) else { return };
+        let Some((ByteLayout::ShiftJis, table)) = self.conversion_table(text.as_bytes()) else { return };
         let ascii = |character: char| table.code(character).and_then(char::from_u32).filter(char::is_ascii);
         *text = text.chars().map(|character| ascii(character).unwrap_or(character)).collect();
     }

@@ -46,14 +46,14 @@ impl ByteLayout {
 }
 
 /// The characters of an encoding beyond ASCII. A code is a character's bytes, read as a big-endian number.
-pub(super) struct Table {
-    form: ByteLayout,
-    standard: &'static encoding_rs::Encoding,
+pub(super) struct ConversionTable {
+    layout: ByteLayout,
+    standard_encoding: &'static encoding_rs::Encoding,
     characters: BTreeMap<u32, char>,
     codes: BTreeMap<char, u32>,
 }
 
-fn number(code: &[u8]) -> u32 {
+fn code_from_bytes(code: &[u8]) -> u32 {
     code.iter().fold(0, |number, byte| number << 8 | u32::from(*byte))
 }
 
@@ -82,12 +82,12 @@ fn differences(name: &str, kind: &str) -> Vec<(RangeInclusive<u32>, u32)> {
     lines.flat_map(str::split_whitespace).filter_map(parse_range).collect()
 }
 
-fn pairs(name: &str, kind: &str) -> Vec<(u32, char)> {
+fn difference_pairs(name: &str, kind: &str) -> Vec<(u32, char)> {
     let all = differences(name, kind).into_iter().flat_map(|(codes, first)| codes.zip(first..));
     all.filter_map(|(code, unicode)| Some((code, char::from_u32(unicode)?))).collect()
 }
 
-impl Table {
+impl ConversionTable {
     /// Builds the table of the encoding that PostgreSQL calls `name`.
     pub fn new(name: &str, form: ByteLayout, standard: &'static encoding_rs::Encoding) -> Self {
         let (mut characters, mut bytes) = (BTreeMap::new(), Vec::new());
@@ -103,28 +103,28 @@ impl Table {
         for code in differences(name, "unassigned").into_iter().flat_map(|(codes, _)| codes) {
             characters.remove(&code);
         }
-        characters.extend(pairs(name, "assigned"));
+        characters.extend(difference_pairs(name, "assigned"));
         let unwritten = BTreeSet::from_iter(differences(name, "decoded").into_iter().flat_map(|(codes, _)| codes));
         let mut codes = BTreeMap::new();
         for (code, character) in characters.iter().filter(|(code, _)| !unwritten.contains(*code)) {
             codes.entry(*character).or_insert(*code);
         }
-        codes.extend(pairs(name, "encoded").into_iter().map(|(code, character)| (character, code)));
-        Table { form, standard, characters, codes }
+        codes.extend(difference_pairs(name, "encoded").into_iter().map(|(code, character)| (character, code)));
+        ConversionTable { layout: form, standard_encoding: standard, characters, codes }
     }
 
     /// Returns the character of a well-formed code. The million four-byte codes of GB18030 are computed, not listed.
     pub fn character(&self, code: &[u8]) -> Option<char> {
-        let listed = self.characters.get(&number(code)).copied();
-        listed.or_else(|| standard_character(self.standard, Some(code).filter(|code| code.len() == 4)?))
+        let listed = self.characters.get(&code_from_bytes(code)).copied();
+        listed.or_else(|| standard_character(self.standard_encoding, Some(code).filter(|code| code.len() == 4)?))
     }
 
     /// Returns the code of a character beyond ASCII.
     pub fn code(&self, character: char) -> Option<u32> {
         self.codes.get(&character).copied().or_else(|| {
-            let text = (self.form == ByteLayout::Gb18030).then(|| character.to_string())?;
-            let (code, _, has_failed) = self.standard.encode(&text);
-            (!has_failed && code.len() == 4).then(|| number(&code))
+            let text = (self.layout == ByteLayout::Gb18030).then(|| character.to_string())?;
+            let (code, _, has_failed) = self.standard_encoding.encode(&text);
+            (!has_failed && code.len() == 4).then(|| code_from_bytes(&code))
         })
     }
 }

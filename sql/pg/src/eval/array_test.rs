@@ -15,10 +15,10 @@ use rupg_types::{Value, oid};
 
 use super::{
     compiler::Compiler,
-    conditional::combine,
+    conditional::three_valued_and_or,
     fast_path::{FastPath, compare},
     function::Function,
-    node::{Node, inspect_pair, malformed},
+    node::{CompiledExpr, malformed_expr_error, with_evaluated_pair},
 };
 use crate::Runtime;
 
@@ -26,7 +26,7 @@ use crate::Runtime;
 /// and has been searched more often than this.
 const LINEAR_SEARCH_LIMIT: u32 = 8;
 
-struct ArrayTest {
+struct ScalarArrayOp {
     operator: Function,
     is_any: bool,
     /// True if the test is `= ANY` or `<> ALL` on a type that [`compare`] can order. The array can then be sorted and
@@ -37,22 +37,22 @@ struct ArrayTest {
 /// An array that many rows are tested against.
 struct SharedArray {
     array: Value,
-    searches: AtomicU32,
+    search_count: AtomicU32,
     /// The non-NULL elements in sorted order, built on demand.
-    sorted: OnceLock<Vec<Value>>,
+    sorted_elements: OnceLock<Vec<Value>>,
 }
 
 impl SharedArray {
     fn new(array: Value) -> Arc<Self> {
-        Arc::new(SharedArray { array, searches: AtomicU32::new(0), sorted: OnceLock::new() })
+        Arc::new(SharedArray { array, search_count: AtomicU32::new(0), sorted_elements: OnceLock::new() })
     }
 }
 
-impl ArrayTest {
-    fn scan(&self, operand: &Value, array: &Value, runtime: &Runtime<'_>) -> Result<Option<bool>> {
+impl ScalarArrayOp {
+    fn linear_search(&self, operand: &Value, array: &Value, runtime: &Runtime<'_>) -> Result<Option<bool>> {
         let Value::Array(array) = array else { return Ok(None) };
         let elements = array.values.iter().map(|element| element.as_ref().unwrap_or(&Value::Null));
-        combine(self.is_any, elements.map(|element| self.operator.test(operand, element, runtime)))
+        three_valued_and_or(self.is_any, elements.map(|element| self.operator.test(operand, element, runtime)))
     }
 
     fn search(&self, operand: &Value, shared: &SharedArray, runtime: &Runtime<'_>) -> Result<Option<bool>> {
@@ -61,10 +61,10 @@ impl ArrayTest {
             && self.is_membership
             && array.values.len() > LINEAR_SEARCH_LIMIT as usize
             && array.values.iter().flatten().next().is_some_and(|first| compare(operand, first).is_some())
-            && (shared.sorted.get().is_some()
-                || shared.searches.fetch_add(1, atomic::Ordering::Relaxed) >= LINEAR_SEARCH_LIMIT)
+            && (shared.sorted_elements.get().is_some()
+                || shared.search_count.fetch_add(1, atomic::Ordering::Relaxed) >= LINEAR_SEARCH_LIMIT)
         {
-            let sorted = shared.sorted.get_or_init(|| {
+            let sorted = shared.sorted_elements.get_or_init(|| {
                 let mut elements = Vec::from_iter(array.values.iter().flatten().cloned());
                 elements.sort_unstable_by(order);
                 elements
@@ -72,32 +72,34 @@ impl ArrayTest {
             let is_found = sorted.binary_search_by(|element| order(element, operand)).is_ok();
             return Ok((is_found || sorted.len() == array.values.len()).then_some(is_found == self.is_any));
         }
-        self.scan(operand, &shared.array, runtime)
+        self.linear_search(operand, &shared.array, runtime)
     }
 }
 
 impl Compiler<'_> {
-    pub fn array_test(self, operator: u32, is_any: bool, operands: &[Expr]) -> Result<Node> {
-        let [operand, array] = operands else { return Err(malformed("ANY or ALL without two operands")) };
+    pub fn array_test(self, operator: u32, is_any: bool, operands: &[Expr]) -> Result<CompiledExpr> {
+        let [operand, array] = operands else { return Err(malformed_expr_error("ANY or ALL without two operands")) };
         let element = builtin::type_by_oid(rupg_func::base_type(array.ty)).map_or(0, |row| row.elem);
         let operator = Function::new(operator, vec![operand.ty, element], oid::BOOL, self.runtime)?;
         let is_membership =
             matches!(operator.fast_path, Some(FastPath::Comparison(accepts)) if accepts == [!is_any, is_any, !is_any]);
-        let (test, operand) = (ArrayTest { operator, is_any, is_membership }, self.compile(operand)?);
+        let (test, operand) = (ScalarArrayOp { operator, is_any, is_membership }, self.compile(operand)?);
         let (array, key) = self.compile_with_key(array)?;
-        if let Node::Constant(array) = array {
+        if let CompiledExpr::Constant(array) = array {
             let shared = SharedArray::new(array);
-            return Ok(Node::predicate(move |scope| {
+            return Ok(CompiledExpr::predicate(move |scope| {
                 operand.inspect(scope, |operand, scope| test.search(operand, &shared, scope.runtime()))
             }));
         }
         let pair = [operand, array];
-        Ok(Node::predicate(move |scope| match key.filter(|_| scope.environment.memo().is_some()) {
+        Ok(CompiledExpr::predicate(move |scope| match key.filter(|_| scope.environment.memo().is_some()) {
             Some(key) => {
                 let shared = scope.memoize(key, |scope| pair[1].value(scope).map(SharedArray::new))?;
                 pair[0].inspect(scope, |operand, scope| test.search(operand, &shared, scope.runtime()))
             }
-            None => inspect_pair(&pair, scope, |operand, array, scope| test.scan(operand, array, scope.runtime())),
+            None => with_evaluated_pair(&pair, scope, |operand, array, scope| {
+                test.linear_search(operand, array, scope.runtime())
+            }),
         }))
     }
 }

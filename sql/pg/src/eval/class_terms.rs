@@ -34,10 +34,10 @@ const MAX_TERM_BYTES: usize = 200;
 pub fn trigrams(value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     let mut all = terms::of(oid::TEXT, value)?;
     if let Value::Text(text) = value {
-        all.extend(pg_trgm::trigrams(text, LetterRules::Unicode));
+        all.extend(pg_trgm::index_terms(text, LetterRules::Unicode));
         // An index does not know its database's LC_CTYPE, so it also has the trigrams under "C".
         if !text.is_ascii() {
-            all.extend(pg_trgm::trigrams(text, LetterRules::Ascii));
+            all.extend(pg_trgm::index_terms(text, LetterRules::Ascii));
         }
     }
     Ok(all)
@@ -68,7 +68,7 @@ pub fn extension_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> 
 }
 
 /// Returns the name of the setting with the threshold of a similarity operator whose left operand an index can search.
-fn threshold_of(operator: &str) -> Option<&'static str> {
+fn threshold_setting(operator: &str) -> Option<&'static str> {
     match operator {
         "%" => Some(pg_trgm::SIMILARITY),
         "%>" => Some(pg_trgm::WORD),
@@ -79,18 +79,18 @@ fn threshold_of(operator: &str) -> Option<&'static str> {
 
 /// Returns whether [`search_trigrams`] supports this operator.
 pub fn serves_trigrams(operator: &str) -> bool {
-    threshold_of(operator).is_some() || terms::serves(oid::TEXT, operator)
+    threshold_setting(operator).is_some() || terms::serves(oid::TEXT, operator)
 }
 
 /// Returns the search of a trigram index for `text OPERATOR operand`. Returns `None` if the index cannot help.
 pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -> Option<TermQuery> {
-    let (Some(setting), Value::Text(text)) = (threshold_of(operator), operand) else {
+    let (Some(setting), Value::Text(text)) = (threshold_setting(operator), operand) else {
         return terms::search(oid::TEXT, operator, operand);
     };
     let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
-    let (threshold, trigrams) = (pg_trgm::threshold_in(runtime, setting).ok()?, pg_trgm::trigrams(text, rules));
+    let (threshold, trigrams) = (pg_trgm::session_threshold(runtime, setting).ok()?, pg_trgm::index_terms(text, rules));
     // With a given number of common trigrams, a text is most similar if it has no others.
-    match (0..=trigrams.len()).find(|common| pg_trgm::share(*common, trigrams.len(), *common) >= threshold) {
+    match (0..=trigrams.len()).find(|common| pg_trgm::jaccard_index(*common, trigrams.len(), *common) >= threshold) {
         Some(0) => None,
         Some(common) => Some(TermQuery::AtLeast(common, trigrams.into_iter().collect())),
         None => Some(TermQuery::Any(Vec::new())),
@@ -99,7 +99,7 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
 
 /// Returns whether the type is `ltree`.
 pub fn is_path(type_oid: u32) -> bool {
-    extensions::base_type::exactly(type_oid).is_some_and(|base| base.name == "ltree")
+    extensions::base_type::find_by_oid(type_oid).is_some_and(|base| base.name == "ltree")
 }
 
 /// Returns the term of the path with these labels. It begins with the term of each ancestor.
@@ -121,7 +121,7 @@ pub fn serves_paths(operator: &str) -> bool {
 /// Returns the search of an index for `path OPERATOR operand`. Returns `None` if the index cannot help.
 pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
     let labels = match operator {
-        MATCHES_PATTERN => ltree::fixed_labels(operand.as_str()?),
+        MATCHES_PATTERN => ltree::prefix_labels(operand.as_str()?),
         _ => ltree::labels(operand.as_str()?),
     };
     if operator != IS_ANCESTOR {

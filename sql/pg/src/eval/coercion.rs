@@ -6,11 +6,11 @@ use rupg_func::{Session, base_type};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::Node};
+use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::CompiledExpr};
 use crate::{compat::version::pg15, functions::overrides};
 
 /// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
-pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {
+pub(super) fn relabel(node: CompiledExpr, from: u32, to: u32) -> CompiledExpr {
     let holds_integers = |type_oid| {
         let base = base_type(type_oid);
         base == oid::INT4
@@ -21,7 +21,7 @@ pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {
         return node;
     }
     let is_signed = holds_integers(to);
-    Node::computation(move |scope| {
+    CompiledExpr::computation(move |scope| {
         let mut value = node.value(scope)?;
         reinterpret(&mut value, is_signed);
         Ok(value)
@@ -38,13 +38,13 @@ fn reinterpret(value: &mut Value, is_signed: bool) {
 }
 
 impl Compiler<'_> {
-    pub fn cast_via_text(self, operand: &Expr, to: u32) -> Result<Node> {
+    pub fn cast_via_text(self, operand: &Expr, to: u32) -> Result<CompiledExpr> {
         let (from, operand) = (operand.ty, self.compile(operand)?);
         let gives_text = matches!(to, oid::TEXT | oid::VARCHAR);
         if gives_text && matches!(from, oid::JSON | oid::JSONB) {
             return Ok(operand);
         }
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             operand.inspect(scope, |value, scope| {
                 if value.is_null() {
                     return Ok(Value::Null);
@@ -53,18 +53,18 @@ impl Compiler<'_> {
                 let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
-                    false => pg15::input(to, &text, scope.runtime()).map_err(pg15::worded),
+                    false => pg15::parse_input(to, &text, scope.runtime()).map_err(pg15::worded),
                 }
             })
         }))
     }
 
-    pub fn cast_elements(self, array: &Expr, cast: &Expr) -> Result<Node> {
+    pub fn cast_elements(self, array: &Expr, cast: &Expr) -> Result<CompiledExpr> {
         let (array, cast) = (self.compile(array)?, self.compile(cast)?);
-        if matches!(cast, Node::Placeholder) {
+        if matches!(cast, CompiledExpr::Placeholder) {
             return Ok(array);
         }
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             let Value::Array(mut array) = array.value(scope)? else { return Ok(Value::Null) };
             for element in &mut array.values {
                 let old = element.take().unwrap_or(Value::Null);
@@ -76,7 +76,7 @@ impl Compiler<'_> {
 
     /// Compiles a cast to a domain. It tests NOT NULL first, then the checks from the innermost domain outwards, in
     /// name order within each domain.
-    pub fn cast_to_domain(self, operand: &Expr, domain: u32) -> Result<Node> {
+    pub fn cast_to_domain(self, operand: &Expr, domain: u32) -> Result<CompiledExpr> {
         let (mut level, mut not_null, mut stored) = (domain, false, Vec::new());
         while let Some(row) = builtin::type_by_oid(level).filter(|row| row.kind == b'd') {
             if let Some(constraints) = builtin::domain_by_oid(level) {
@@ -96,15 +96,15 @@ impl Compiler<'_> {
             overrides::replace_calls(&mut check);
             checks.push(Scalar::new(check));
         }
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             let value = operand.value(scope)?;
             if not_null && value.is_null() {
-                return Err(violation(domain, None, scope.runtime()));
+                return Err(domain_violation_error(domain, None, scope.runtime()));
             }
             for (check, (name, _)) in checks.iter().zip(&stored) {
                 let mut environment = RowEnvironment::new(std::slice::from_ref(&value), &[], scope.runtime());
                 if check.eval(&mut environment)? == Value::Bool(false) {
-                    return Err(violation(domain, Some(name), scope.runtime()));
+                    return Err(domain_violation_error(domain, Some(name), scope.runtime()));
                 }
             }
             Ok(value)
@@ -113,7 +113,7 @@ impl Compiler<'_> {
 }
 
 /// Builds the error for a domain violation: 23514 for the check `check`, or 23502 for NOT NULL.
-fn violation(domain: u32, check: Option<&String>, session: &dyn Session) -> Error {
+fn domain_violation_error(domain: u32, check: Option<&String>, session: &dyn Session) -> Error {
     let name = rupg_func::type_message_name(domain, session);
     let Some(check) = check else {
         let error = Error::new(SqlState::NOT_NULL_VIOLATION, format!("domain {name} does not allow null values"));

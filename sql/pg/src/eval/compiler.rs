@@ -1,4 +1,4 @@
-//! Compiles an analysed expression to a [`Node`], and arranges caching for subexpressions that are the same for all
+//! Compiles an analysed expression to a [`CompiledExpr`], and arranges caching for subexpressions that are the same for all
 //! rows.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, JsonCtorKind, SqlValue};
@@ -13,7 +13,7 @@ use super::{
     environment::{MemoKey, SubplanId},
     function,
     function::Function,
-    node::{Node, inspect_pair, malformed, values},
+    node::{CompiledExpr, eval_all, malformed_expr_error, with_evaluated_pair},
 };
 use crate::{Runtime, collation::Collator, functions::overrides, parse::parsed::not_yet, tree::Volatility};
 
@@ -27,57 +27,59 @@ pub(super) struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    pub fn root(expr: &Expr, runtime: &'a Runtime<'a>) -> Result<Node> {
+    pub fn root(expr: &Expr, runtime: &'a Runtime<'a>) -> Result<CompiledExpr> {
         runtime.activate();
-        let memoizes = variability(expr, 0) == Volatility::Volatile;
-        Compiler { runtime, memoizes }.dispatch(expr)
+        let memoizes = volatility(expr, 0) == Volatility::Volatile;
+        Compiler { runtime, memoizes }.compile_by_kind(expr)
     }
 
-    pub fn compile(self, expr: &Expr) -> Result<Node> {
+    pub fn compile(self, expr: &Expr) -> Result<CompiledExpr> {
         Ok(match self.compile_with_key(expr)? {
-            (Node::Computation(compute), Some(key)) if !is_cheap(expr) => {
-                Node::computation(move |scope| scope.memoize(key, |scope| compute(scope)))
+            (CompiledExpr::Computation(compute), Some(key)) if !is_cheap(expr) => {
+                CompiledExpr::computation(move |scope| scope.memoize(key, |scope| compute(scope)))
             }
             (node, _) => node,
         })
     }
 
     /// Compiles an expression. If its value is the same for all rows, also returns a key under which it can be cached.
-    pub fn compile_with_key(self, expr: &Expr) -> Result<(Node, Option<MemoKey>)> {
-        match self.memoizes.then(|| variability(expr, 0)) {
-            None | Some(Volatility::Volatile) => Ok((self.dispatch(expr)?, None)),
+    pub fn compile_with_key(self, expr: &Expr) -> Result<(CompiledExpr, Option<MemoKey>)> {
+        match self.memoizes.then(|| volatility(expr, 0)) {
+            None | Some(Volatility::Volatile) => Ok((self.compile_by_kind(expr)?, None)),
             Some(level) => {
                 let key = MemoKey::new(level == Volatility::Stable);
-                Ok((Compiler { memoizes: false, ..self }.dispatch(expr)?, Some(key)))
+                Ok((Compiler { memoizes: false, ..self }.compile_by_kind(expr)?, Some(key)))
             }
         }
     }
 
-    pub fn compile_all<'b>(self, exprs: impl IntoIterator<Item = &'b Expr>) -> Result<Vec<Node>> {
+    pub fn compile_all<'b>(self, exprs: impl IntoIterator<Item = &'b Expr>) -> Result<Vec<CompiledExpr>> {
         exprs.into_iter().map(|expr| self.compile(expr)).collect()
     }
 
     /// Looks up a binary function and compiles its two operands.
-    pub fn operator(self, function: u32, operands: &[Expr], result: u32) -> Result<(Function, [Node; 2])> {
-        let [left, right] = operands else { return Err(malformed("an operator without two operands")) };
+    pub fn operator(self, function: u32, operands: &[Expr], result: u32) -> Result<(Function, [CompiledExpr; 2])> {
+        let [left, right] = operands else { return Err(malformed_expr_error("an operator without two operands")) };
         let function = Function::new(function, vec![left.ty, right.ty], result, self.runtime)?;
         Ok((function, [self.compile(left)?, self.compile(right)?]))
     }
 
-    fn dispatch(self, expr: &Expr) -> Result<Node> {
+    fn compile_by_kind(self, expr: &Expr) -> Result<CompiledExpr> {
         match &expr.kind {
-            ExprKind::Const(value) => Ok(Node::Constant(value.clone())),
-            ExprKind::Param(number) => Ok(Node::Parameter(number.wrapping_sub(1))),
-            ExprKind::Var(var) => Ok(Node::Register(var.relation)),
+            ExprKind::Const(value) => Ok(CompiledExpr::Constant(value.clone())),
+            ExprKind::Param(number) => Ok(CompiledExpr::Parameter(number.wrapping_sub(1))),
+            ExprKind::Var(var) => Ok(CompiledExpr::Register(var.relation)),
             &ExprKind::SubColumn(id) => {
-                Ok(Node::computation(move |scope| scope.environment.subplan(SubplanId(id as u32))))
+                Ok(CompiledExpr::computation(move |scope| scope.environment.subplan(SubplanId(id as u32))))
             }
-            ExprKind::CaseTest => Ok(Node::Placeholder),
+            ExprKind::CaseTest => Ok(CompiledExpr::Placeholder),
             // A domain check is evaluated over a row whose only column is the value.
-            ExprKind::DomainValue => Ok(Node::Register(0)),
-            ExprKind::Func(call) => self.call(call, expr.ty),
+            ExprKind::DomainValue => Ok(CompiledExpr::Register(0)),
+            ExprKind::Func(call) => self.compile_call(call, expr.ty),
             ExprKind::NamedArg(named_arg) => self.compile(&named_arg.arg),
-            &ExprKind::SqlValue(which) => Ok(Node::computation(move |scope| sql_value(which, scope.runtime()))),
+            &ExprKind::SqlValue(which) => {
+                Ok(CompiledExpr::computation(move |scope| eval_sql_value_function(which, scope.runtime())))
+            }
             ExprKind::Relabel(operand, _) => self.compile(operand).map(|node| relabel(node, operand.ty, expr.ty)),
             ExprKind::CoerceViaIo(operand, _) => self.cast_via_text(operand, expr.ty),
             ExprKind::ArrayCoerce { arg, element, .. } => self.cast_elements(arg, element),
@@ -108,20 +110,24 @@ impl<'a> Compiler<'a> {
                 Err(not_yet("SQL/JSON"))
             }
             ExprKind::CurrentOf(_) => Err(not_yet("WHERE CURRENT OF")),
-            ExprKind::SubLink(_) | ExprKind::PlaceHolder(_) => Err(malformed("a subquery that was not planned")),
-            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => Err(malformed("a misplaced aggregate")),
+            ExprKind::SubLink(_) | ExprKind::PlaceHolder(_) => {
+                Err(malformed_expr_error("a subquery that was not planned"))
+            }
+            ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => {
+                Err(malformed_expr_error("a misplaced aggregate"))
+            }
         }
     }
 
-    fn call(self, call: &Func, result: u32) -> Result<Node> {
+    fn compile_call(self, call: &Func, result: u32) -> Result<CompiledExpr> {
         if call.retset {
             let message = "set-valued function called in context that cannot accept a set";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         if let Some(([left, right], collator, test)) = Collator::of_comparison(call) {
             let texts = [self.compile(&left)?, self.compile(&right)?];
-            return Ok(Node::predicate(move |scope| {
-                inspect_pair(&texts, scope, |left, right, _| {
+            return Ok(CompiledExpr::predicate(move |scope| {
+                with_evaluated_pair(&texts, scope, |left, right, _| {
                     Ok(left.as_str().zip(right.as_str()).map(|(left, right)| test(collator.compare(left, right))))
                 })
             }));
@@ -136,27 +142,29 @@ impl<'a> Compiler<'a> {
     }
 }
 
-fn call_node(function: Function, arguments: Vec<Node>) -> Node {
+fn call_node(function: Function, arguments: Vec<CompiledExpr>) -> CompiledExpr {
     if function.may_change_settings() {
-        return Node::computation(move |scope| {
-            let result = function.call(&values(&arguments, scope)?, scope.runtime());
+        return CompiledExpr::computation(move |scope| {
+            let result = function.call(&eval_all(&arguments, scope)?, scope.runtime());
             if let Some(memo) = scope.environment.memo() {
                 memo.forget_settings();
             }
             result
         });
     }
-    match <[Node; 2]>::try_from(arguments).map_err(<[Node; 1]>::try_from) {
-        Ok(pair) if function.result == oid::BOOL => Node::predicate(move |scope| {
-            inspect_pair(&pair, scope, |left, right, scope| function.test(left, right, scope.runtime()))
+    match <[CompiledExpr; 2]>::try_from(arguments).map_err(<[CompiledExpr; 1]>::try_from) {
+        Ok(pair) if function.result == oid::BOOL => CompiledExpr::predicate(move |scope| {
+            with_evaluated_pair(&pair, scope, |left, right, scope| function.test(left, right, scope.runtime()))
         }),
-        Ok(pair) => Node::computation(move |scope| {
-            inspect_pair(&pair, scope, |left, right, scope| function.call_binary(left, right, scope.runtime()))
+        Ok(pair) => CompiledExpr::computation(move |scope| {
+            with_evaluated_pair(&pair, scope, |left, right, scope| function.call_binary(left, right, scope.runtime()))
         }),
-        Err(Ok([argument])) => Node::computation(move |scope| {
+        Err(Ok([argument])) => CompiledExpr::computation(move |scope| {
             argument.inspect(scope, |value, scope| function.call_unary(value, scope.runtime()))
         }),
-        Err(Err(all)) => Node::computation(move |scope| function.call(&values(&all, scope)?, scope.runtime())),
+        Err(Err(all)) => {
+            CompiledExpr::computation(move |scope| function.call(&eval_all(&all, scope)?, scope.runtime()))
+        }
     }
 }
 
@@ -169,7 +177,7 @@ fn is_cheap(expr: &Expr) -> bool {
 /// changes (`Stable`), or from row to row (`Volatile`).
 ///
 /// User-defined functions count as `Volatile`, so that a cached result never replaces a call to one.
-fn variability(expr: &Expr, depth: usize) -> Volatility {
+fn volatility(expr: &Expr, depth: usize) -> Volatility {
     /// The maximum depth to examine. The compiler calls `variability` at each level of an expression, so without a
     /// limit the total cost would be quadratic.
     const MAX_DEPTH: usize = 8;
@@ -177,13 +185,13 @@ fn variability(expr: &Expr, depth: usize) -> Volatility {
         ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,
         _ if depth == MAX_DEPTH => return Volatility::Volatile,
         ExprKind::ArrayCoerce { arg, element, .. } if is_cheap(element) || element.ty == oid::TEXT => {
-            return Volatility::Stable.max(variability(arg, depth + 1));
+            return Volatility::Stable.max(volatility(arg, depth + 1));
         }
         ExprKind::Relabel(..) | ExprKind::Array { .. } | ExprKind::Coalesce(_) => Volatility::Immutable,
         ExprKind::SqlValue(SqlValue::CurrentDate) => Volatility::Stable,
         ExprKind::SqlValue(SqlValue::CurrentTimestamp(_) | SqlValue::LocalTimestamp(_)) => Volatility::Stable,
-        ExprKind::Func(call) if overrides::original(call.oid) < FIRST_NORMAL_OID => {
-            match (builtin::proc_by_oid(overrides::original(call.oid)).map(|row| row.volatile), expr.ty) {
+        ExprKind::Func(call) if overrides::original_oid(call.oid) < FIRST_NORMAL_OID => {
+            match (builtin::proc_by_oid(overrides::original_oid(call.oid)).map(|row| row.volatile), expr.ty) {
                 (Some(b'i'), ..FIRST_NORMAL_OID) => Volatility::Immutable,
                 (Some(b's'), oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::TSQUERY) => Volatility::Stable,
                 _ => return Volatility::Volatile,
@@ -191,11 +199,11 @@ fn variability(expr: &Expr, depth: usize) -> Volatility {
         }
         _ => return Volatility::Volatile,
     };
-    expr.children().into_iter().map(|child| variability(child, depth + 1)).fold(own_level, Volatility::max)
+    expr.children().into_iter().map(|child| volatility(child, depth + 1)).fold(own_level, Volatility::max)
 }
 
 /// Evaluates an SQL value function, such as CURRENT_DATE or CURRENT_USER (manual, 9.9.5 and 9.26).
-fn sql_value(which: SqlValue, session: &dyn Session) -> Result<Value> {
+fn eval_sql_value_function(which: SqlValue, session: &dyn Session) -> Result<Value> {
     let local = || rupg_func::local_time(session, session.transaction_start());
     let timestamp = |micros, digits: Option<i32>| rupg_types::adjust_timestamp(micros, digits.unwrap_or(6));
     let time = |micros: i64, digits: Option<i32>| {

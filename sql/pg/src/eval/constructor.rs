@@ -9,7 +9,7 @@ use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value};
 
 use super::{
     compiler::Compiler,
-    node::{Node, malformed, values},
+    node::{CompiledExpr, eval_all, malformed_expr_error},
 };
 use crate::extensions::object_names;
 
@@ -27,14 +27,14 @@ pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
 /// That fails with 22004 if one is NULL, and with 2202E if their dimensions differ.
 pub fn array_of(values: Vec<Value>, type_oid: u32) -> Result<Value> {
     if !builtin::type_by_oid(type_oid).is_some_and(|row| row.elem != 0 && row.array == 0) {
-        return Ok(list_of(values));
+        return Ok(make_array(values));
     }
     let mut stack = Box::new(Array::empty());
     values.into_iter().try_for_each(|value| append_subarray(&mut stack, value))?;
     Ok(Value::Array(stack))
 }
 
-fn list_of(values: Vec<Value>) -> Value {
+fn make_array(values: Vec<Value>) -> Value {
     Value::Array(Box::new(Array::one(values.into_iter().map(as_element).collect())))
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
 }
 
 /// Evaluates `ARRAY[…]` whose elements are arrays. NULL counts as an empty array.
-fn stack_of(arrays: Vec<Value>) -> Result<Value> {
+fn make_nested_array(arrays: Vec<Value>) -> Result<Value> {
     fn shape(value: &Value) -> &[ArrayDim] {
         if let Value::Array(array) = value { &array.dims } else { &[] }
     }
@@ -76,28 +76,28 @@ fn stack_of(arrays: Vec<Value>) -> Result<Value> {
 }
 
 impl Compiler<'_> {
-    pub fn array(self, elements: &[Expr], is_nested: bool) -> Result<Node> {
+    pub fn array(self, elements: &[Expr], is_nested: bool) -> Result<CompiledExpr> {
         let elements = self.compile_all(elements)?;
-        Ok(Node::computation(move |scope| {
-            let elements = values(&elements, scope)?;
-            if is_nested { stack_of(elements) } else { Ok(list_of(elements)) }
+        Ok(CompiledExpr::computation(move |scope| {
+            let elements = eval_all(&elements, scope)?;
+            if is_nested { make_nested_array(elements) } else { Ok(make_array(elements)) }
         }))
     }
 
-    pub fn row(self, fields: &[Expr], names: Option<Arc<[String]>>) -> Result<Node> {
+    pub fn row(self, fields: &[Expr], names: Option<Arc<[String]>>) -> Result<CompiledExpr> {
         let (types, fields) = (Vec::from_iter(fields.iter().map(|field| field.ty)), self.compile_all(fields)?);
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             Ok(Value::Record(Box::new(Record {
-                values: values(&fields, scope)?,
+                values: eval_all(&fields, scope)?,
                 types: types.clone(),
                 names: names.clone(),
             })))
         }))
     }
 
-    pub fn field(self, row: &Expr, at: usize) -> Result<Node> {
+    pub fn field(self, row: &Expr, at: usize) -> Result<CompiledExpr> {
         let row = self.compile(row)?;
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             row.inspect(scope, |row, _| match row {
                 Value::Record(row) if at < row.values.len() => Ok(row.values[at].clone()),
                 _ => Ok(Value::Null),
@@ -107,28 +107,29 @@ impl Compiler<'_> {
 
     /// Compiles an assignment to fields of a composite value, as in `SET row.field = …`. The assigned expression can
     /// read the field's old value through the placeholder node `CaseTest`.
-    pub fn field_store(self, store: &FieldStore) -> Result<Node> {
+    pub fn field_store(self, store: &FieldStore) -> Result<CompiledExpr> {
         let (row, types) = (self.compile(&store.arg)?, store.types.clone());
         let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));
         let sources = self.compile_all(store.fields.iter().map(|(_, source)| source))?;
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             let mut row = match row.value(scope)? {
                 Value::Record(row) => row,
                 _ => Box::new(Record::new(types.clone(), vec![Value::Null; types.len()])),
             };
             for (at, source) in positions.iter().zip(&sources) {
-                let field = row.values.get_mut(*at).ok_or_else(|| malformed("an assignment to a missing field"))?;
+                let field =
+                    row.values.get_mut(*at).ok_or_else(|| malformed_expr_error("an assignment to a missing field"))?;
                 *field = scope.with_placeholder(std::mem::replace(field, Value::Null), |scope| source.value(scope))?;
             }
             Ok(Value::Record(row))
         }))
     }
 
-    pub fn xml(self, xml: &XmlExpr) -> Result<Node> {
+    pub fn xml(self, xml: &XmlExpr) -> Result<CompiledExpr> {
         let types = Vec::from_iter(xml.children().into_iter().map(|argument| argument.ty));
         let (arguments, xml) = (self.compile_all(xml.children())?, xml.clone());
-        Ok(Node::computation(move |scope| {
-            let arguments = values(&arguments, scope)?;
+        Ok(CompiledExpr::computation(move |scope| {
+            let arguments = eval_all(&arguments, scope)?;
             scope.runtime().activate();
             let with_names = object_names::printable_arguments(&types, &arguments, scope.runtime());
             rupg_func::xml_expr(&xml, with_names.as_deref().unwrap_or(&arguments), scope.runtime())

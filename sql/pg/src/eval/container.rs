@@ -13,24 +13,26 @@ use super::key_encoding::KeyEncoding;
 
 /// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
 /// library compares those incorrectly, so the arguments must first be converted with `substitute`.
-pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
+pub(super) fn needs_sort_keys(function: &ProcRow, types: &[u32]) -> bool {
     let compares = match function.src.split_once('_') {
         Some(("record" | "array", operation)) => {
             matches!(operation, "eq" | "ne" | "lt" | "le" | "gt" | "ge" | "position" | "positions")
         }
         _ => matches!(function.src, "btrecordcmp" | "btarraycmp" | "arraycontains" | "arraycontained" | "arrayoverlap"),
     };
-    compares && types.first().is_some_and(|type_oid| has_such_parts(*type_oid))
+    compares && types.first().is_some_and(|type_oid| may_hold_jsonb_or_row(*type_oid))
 }
 
-fn has_such_parts(type_oid: u32) -> bool {
+fn may_hold_jsonb_or_row(type_oid: u32) -> bool {
     let base_oid = base_type(type_oid);
-    base_oid == oid::JSONB || is_row_type(base_oid) || (element(base_oid) != 0 && has_such_parts(element(base_oid)))
+    base_oid == oid::JSONB
+        || is_row_type(base_oid)
+        || (element(base_oid) != 0 && may_hold_jsonb_or_row(element(base_oid)))
 }
 
 /// Replaces the `jsonb` values nested in `value` with `bytea` sort keys, which the rupg library can compare. Returns
 /// the value's type after the change: `bytea` for `jsonb`, `record` for any row type, and otherwise `type_oid`.
-pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
+pub(super) fn replace_with_sort_keys(type_oid: u32, value: &mut Value) -> Result<u32> {
     let base_oid = base_type(type_oid);
     match value {
         Value::Text(_) if base_oid == oid::JSONB => {
@@ -38,12 +40,16 @@ pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
             KeyEncoding::Jsonb.write(value, &mut key)?;
             *value = Value::Bytea(key);
         }
-        Value::Array(array) if has_such_parts(base_oid) => {
-            array.values.iter_mut().flatten().try_for_each(|item| substitute(element(base_oid), item).map(drop))?;
+        Value::Array(array) if may_hold_jsonb_or_row(base_oid) => {
+            array
+                .values
+                .iter_mut()
+                .flatten()
+                .try_for_each(|item| replace_with_sort_keys(element(base_oid), item).map(drop))?;
         }
         Value::Record(row) => {
             for (field_type, field) in row.types.iter_mut().zip(&mut row.values) {
-                *field_type = substitute(*field_type, field)?;
+                *field_type = replace_with_sort_keys(*field_type, field)?;
             }
         }
         _ => {}

@@ -26,12 +26,12 @@ impl Decimal {
     #[inline]
     pub fn of(value: &Value) -> Option<Self> {
         match value {
-            Value::Numeric(number) => Decimal::of_numeric(number),
+            Value::Numeric(number) => Decimal::from_numeric(number),
             _ => value.as_i64().map(|number| Decimal { units: number.into(), scale: 0 }),
         }
     }
 
-    fn of_numeric(number: &Numeric) -> Option<Self> {
+    fn from_numeric(number: &Numeric) -> Option<Self> {
         let (digits, scale) = (number.digits(), number.dscale());
         let sign = match number.sign() {
             _ if digits.len() > 9 || usize::from(scale) >= POWERS_OF_TEN.len() => return None,
@@ -47,7 +47,7 @@ impl Decimal {
             -3 => leading * 10 + i128::from(last / 1_000),
             -2 => leading * 100 + i128::from(last / 100),
             -1 => leading * 1_000 + i128::from(last / 10),
-            zeros => shift(leading * 10_000 + i128::from(*last), zeros.try_into().ok()?)?,
+            zeros => scale_up(leading * 10_000 + i128::from(*last), zeros.try_into().ok()?)?,
         };
         Some(Decimal { units: sign * units, scale })
     }
@@ -55,7 +55,8 @@ impl Decimal {
     #[inline]
     pub fn checked_add(self, other: Self) -> Option<Self> {
         let scale = self.scale.max(other.scale);
-        let units = shift(self.units, scale - self.scale)?.checked_add(shift(other.units, scale - other.scale)?)?;
+        let units =
+            scale_up(self.units, scale - self.scale)?.checked_add(scale_up(other.units, scale - other.scale)?)?;
         Some(Decimal { units, scale })
     }
 
@@ -87,6 +88,6 @@ impl From<Decimal> for Value {
 }
 
 #[inline]
-fn shift(units: i128, places: u16) -> Option<i128> {
+fn scale_up(units: i128, places: u16) -> Option<i128> {
     if places == 0 { Some(units) } else { units.checked_mul(*POWERS_OF_TEN.get(usize::from(places))?) }
 }

@@ -23,12 +23,12 @@ pub(crate) enum FastPath {
 }
 
 /// The fast path of a built-in function.
-pub(super) fn of(function: &ProcRow) -> Option<FastPath> {
+pub(super) fn for_builtin(function: &ProcRow) -> Option<FastPath> {
     let operator = builtin::operators().iter().find(|row| row.code == function.oid);
-    operator.and_then(|row| of_operator(row.name, row.left, row.right)).or_else(|| of_function(function))
+    operator.and_then(|row| for_operator(row.name, row.left, row.right)).or_else(|| for_function(function))
 }
 
-fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
+fn for_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
     if (is_comparable(left) && is_comparable(right)) || (left == oid::ANYENUM && matches!(name, "=" | "<>")) {
         let accepts = ['<', '=', '>'].map(|sign| name.contains(sign));
         if matches!(name, "=" | "<>" | "<" | "<=" | ">" | ">=") {
@@ -37,40 +37,40 @@ fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
     }
     let widen = |type_oid| if matches!(type_oid, INT2 | INT4) { INT8 } else { type_oid };
     Some(FastPath::Binary(match (widen(left), name, widen(right)) {
-        (INT8, "+", INT8) => |a, b, to| integer(a.as_i64()?.checked_add(b.as_i64()?)?, to),
-        (INT8, "-", INT8) => |a, b, to| integer(a.as_i64()?.checked_sub(b.as_i64()?)?, to),
-        (INT8, "*", INT8) => |a, b, to| integer(a.as_i64()?.checked_mul(b.as_i64()?)?, to),
-        (INT8, "/", INT8) => |a, b, to| integer(a.as_i64()?.checked_div(b.as_i64()?)?, to),
-        (INT8, "%", INT8) => |a, b, to| integer(a.as_i64()?.checked_rem(b.as_i64()?)?, to),
-        (FLOAT8, "+", FLOAT8) => |a, b, _| normal(float(a)? + float(b)?),
-        (FLOAT8, "-", FLOAT8) => |a, b, _| normal(float(a)? - float(b)?),
-        (FLOAT8, "*", FLOAT8) => |a, b, _| normal(float(a)? * float(b)?),
-        (FLOAT8, "/", FLOAT8) => |a, b, _| normal(float(a)? / float(b)?),
+        (INT8, "+", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_add(b.as_i64()?)?, to),
+        (INT8, "-", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_sub(b.as_i64()?)?, to),
+        (INT8, "*", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_mul(b.as_i64()?)?, to),
+        (INT8, "/", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_div(b.as_i64()?)?, to),
+        (INT8, "%", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_rem(b.as_i64()?)?, to),
+        (FLOAT8, "+", FLOAT8) => |a, b, _| normal_float(as_float(a)? + as_float(b)?),
+        (FLOAT8, "-", FLOAT8) => |a, b, _| normal_float(as_float(a)? - as_float(b)?),
+        (FLOAT8, "*", FLOAT8) => |a, b, _| normal_float(as_float(a)? * as_float(b)?),
+        (FLOAT8, "/", FLOAT8) => |a, b, _| normal_float(as_float(a)? / as_float(b)?),
         (NUMERIC, "+", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_add(Decimal::of(b)?)?.into()),
         (NUMERIC, "-", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_sub(Decimal::of(b)?)?.into()),
         (NUMERIC, "*", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_mul(Decimal::of(b)?)?.into()),
         (TEXT, "||", TEXT) => |a, b, _| concatenate(a.as_str()?, b.as_str()?),
         (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a.as_str()?, b.as_str()?)?)),
         (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a.as_str()?, b.as_str()?)?)),
-        (TEXT, "~~*", TEXT) => |a, b, _| Some(Value::Bool(like_in_any_case(a, b)?)),
-        (TEXT, "!~~*", TEXT) => |a, b, _| Some(Value::Bool(!like_in_any_case(a, b)?)),
+        (TEXT, "~~*", TEXT) => |a, b, _| Some(Value::Bool(ilike(a, b)?)),
+        (TEXT, "!~~*", TEXT) => |a, b, _| Some(Value::Bool(!ilike(a, b)?)),
         (TEXT, "~", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
         (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
         (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
         (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
-        (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::field(a.as_str()?, b.as_str()?),
-        (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::field_text(a.as_str()?, b.as_str()?),
+        (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::object_field(a.as_str()?, b.as_str()?),
+        (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::object_field_text(a.as_str()?, b.as_str()?),
         _ => return None,
     }))
 }
 
-fn of_function(function: &ProcRow) -> Option<FastPath> {
-    of_array_bound(function).or_else(|| of_unary(function))
+fn for_function(function: &ProcRow) -> Option<FastPath> {
+    for_array_bound(function).or_else(|| for_unary_function(function))
 }
 
 /// The functions that return a bound of an array. Their kernels would get a copy of the array, which makes a loop like
 /// `WHILE n <= array_length(a, 1)` quadratic.
-fn of_array_bound(function: &ProcRow) -> Option<FastPath> {
+fn for_array_bound(function: &ProcRow) -> Option<FastPath> {
     fn bound(array: &Value, number: &Value, bound_of: fn(&ArrayDim) -> i32) -> Option<Value> {
         let Value::Array(array) = array else { return None };
         array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(bound_of(dimension)))
@@ -83,16 +83,16 @@ fn of_array_bound(function: &ProcRow) -> Option<FastPath> {
     }))
 }
 
-fn of_unary(function: &ProcRow) -> Option<FastPath> {
+fn for_unary_function(function: &ProcRow) -> Option<FastPath> {
     Some(FastPath::Unary(match (function.name, function.argtypes) {
-        ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer(a.as_i64()?, to),
+        ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer_value(a.as_i64()?, to),
         ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
         ("float8", [INT2 | INT4 | INT8 | NUMERIC]) => |a, _| Decimal::of(a)?.to_f64().map(Value::Float8),
         // FlareDB reuses the function `int4in` for casts from text to any numeric type, so the result type decides the
         // width.
-        ("int4in", _) => |a, to| integer(a.as_str()?.parse().ok()?, to),
-        ("lower", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_lowercase())),
-        ("upper", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_uppercase())),
+        ("int4in", _) => |a, to| integer_value(a.as_str()?.parse().ok()?, to),
+        ("lower", [TEXT]) => |a, _| Some(Value::Text(as_ascii(a)?.to_ascii_lowercase())),
+        ("upper", [TEXT]) => |a, _| Some(Value::Text(as_ascii(a)?.to_ascii_uppercase())),
         _ => return None,
     }))
 }
@@ -122,7 +122,7 @@ pub(crate) fn compare(left: &Value, right: &Value) -> Option<Ordering> {
         (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
         (Value::Bytea(a), Value::Bytea(b)) => a.cmp(b),
         _ => {
-            let (a, b) = (float(left)?, float(right)?);
+            let (a, b) = (as_float(left)?, as_float(right)?);
             a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
         }
     })
@@ -139,7 +139,7 @@ fn compare_numerics(left: &Numeric, right: &Numeric) -> Ordering {
 }
 
 #[inline]
-pub(crate) fn float(value: &Value) -> Option<f64> {
+pub(crate) fn as_float(value: &Value) -> Option<f64> {
     match value {
         Value::Float8(number) => Some(*number),
         Value::Float4(number) => Some(f64::from(*number)),
@@ -148,7 +148,7 @@ pub(crate) fn float(value: &Value) -> Option<f64> {
 }
 
 #[inline]
-pub(crate) fn integer(number: i64, type_oid: u32) -> Option<Value> {
+pub(crate) fn integer_value(number: i64, type_oid: u32) -> Option<Value> {
     match type_oid {
         INT8 => Some(Value::Int8(number)),
         INT4 => number.try_into().ok().map(Value::Int4),
@@ -159,11 +159,11 @@ pub(crate) fn integer(number: i64, type_oid: u32) -> Option<Value> {
 
 /// Returns the result of a float operation, or `None` if it is zero, subnormal, infinite or NaN. The rupg library's
 /// general implementation then takes over, and reports any underflow or overflow.
-fn normal(number: f64) -> Option<Value> {
+fn normal_float(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }
 
-fn ascii(value: &Value) -> Option<&str> {
+fn as_ascii(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| text.is_ascii())
 }
 
@@ -171,8 +171,8 @@ fn concatenate(left: &str, right: &str) -> Option<Value> {
     (left.len() + right.len() < super::function::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
 }
 
-fn like_in_any_case(text: &Value, pattern: &Value) -> Option<bool> {
-    like(&ascii(text)?.to_ascii_lowercase(), &ascii(pattern)?.to_ascii_lowercase())
+fn ilike(text: &Value, pattern: &Value) -> Option<bool> {
+    like(&as_ascii(text)?.to_ascii_lowercase(), &as_ascii(pattern)?.to_ascii_lowercase())
 }
 
 /// LIKE, for patterns whose only special character is `%`.

@@ -32,10 +32,10 @@ use crate::{
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 
 /// The implementation of a function.
-enum Body {
+enum Implementation {
     Kernel(Kernel),
     /// A built-in comparison of rows or arrays that may contain `jsonb`. The rupg library cannot compare nested `jsonb`
-    /// values, so [`container::substitute`] first replaces them with sort keys.
+    /// values, so [`container::replace_with_sort_keys`] first replaces them with sort keys.
     Comparison(Kernel),
     SetKernel(SetKernel),
     /// The oid of a function that needs the session: a user-defined function, an extension's function, or one of
@@ -53,14 +53,14 @@ pub(crate) struct Function {
     pub row: &'static ProcRow,
     pub result: u32,
     pub fast_path: Option<FastPath>,
-    types: Vec<u32>,
+    argument_types: Vec<u32>,
     is_variadic: bool,
     /// True if the function may print an argument that the rupg library would format wrongly; see
-    /// [`lsn_output::applies`].
+    /// [`lsn_output::may_print_lsn`].
     prints_arguments: bool,
     /// True if the last argument names a collation that makes no difference for ASCII texts.
     ignores_cases_for_ascii: bool,
-    body: Body,
+    body: Implementation,
     /// A template row with the types and names of the function's OUT parameters, if it has several.
     result_row: Option<Record>,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Function {
 /// The function's row of `pg_proc`.
 pub(crate) fn catalog_row(function: u32, runtime: &Runtime<'_>) -> Result<&'static ProcRow> {
     runtime.activate();
-    builtin::proc_by_oid(overrides::original(function))
+    builtin::proc_by_oid(overrides::original_oid(function))
         .or_else(|| builtin::proc_by_oid(function))
         .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
@@ -83,20 +83,20 @@ struct NativeCode {
 
 impl NativeCode {
     /// Finds a function's native code. The search compares thousands of names, so the result is cached for built-ins.
-    fn of(row: &ProcRow) -> Self {
+    fn lookup(row: &ProcRow) -> Self {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
         let find = |fast_path| NativeCode {
             kernel: if row.oid == super::jsonb::TO_JSONB {
                 Some(super::jsonb::to_jsonb)
             } else {
-                crate::compat::kernels::of(row.oid)
+                crate::compat::kernels::for_function(row.oid)
             },
             fast_path,
             is_replaced: overrides::is_replaced(row.oid),
         };
         match builtin::proc_row(row.oid).and_then(|at| BUILT_IN.get(at)) {
-            Some(slot) => *slot.get_or_init(|| find(fast_path::of(row))),
+            Some(slot) => *slot.get_or_init(|| find(fast_path::for_builtin(row))),
             None => find(None),
         }
     }
@@ -105,15 +105,19 @@ impl NativeCode {
 impl Function {
     pub fn new(function: u32, types: Vec<u32>, result: u32, runtime: &Runtime<'_>) -> Result<Self> {
         let row = catalog_row(function, runtime)?;
-        let code = NativeCode::of(row);
+        let code = NativeCode::lookup(row);
         let body = if code.is_replaced {
-            Body::Routine(row.oid + crate::oids::OWN_FUNCTIONS)
+            Implementation::Routine(row.oid + crate::oids::OWN_FUNCTIONS)
         } else if let Some(kernel) = code.kernel.filter(|_| !row.retset) {
-            if container::needs_substitutes(row, &types) { Body::Comparison(kernel) } else { Body::Kernel(kernel) }
+            if container::needs_sort_keys(row, &types) {
+                Implementation::Comparison(kernel)
+            } else {
+                Implementation::Kernel(kernel)
+            }
         } else if let Some(kernel) = rupg_func::set_kernel(function) {
-            Body::SetKernel(kernel)
+            Implementation::SetKernel(kernel)
         } else if function >= FIRST_NORMAL_OID {
-            Body::Routine(function)
+            Implementation::Routine(function)
         } else {
             sql_body(function, &types, runtime)?
         };
@@ -122,8 +126,8 @@ impl Function {
             row,
             result,
             fast_path: code.fast_path.or_else(of_collation),
-            prints_arguments: lsn_output::applies(row, &types),
-            types,
+            prints_arguments: lsn_output::may_print_lsn(row, &types),
+            argument_types: types,
             is_variadic: false,
             ignores_cases_for_ascii: false,
             body,
@@ -138,16 +142,16 @@ impl Function {
         let mut function =
             Function::new(call.oid, arguments.iter().map(|argument| argument.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
-        function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::ignores_cases_for_ascii(call);
+        function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::is_ascii_neutral(call);
         // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
         // told about the keyword, so they would misread the array argument.
         if call.variadic
-            && !overrides::is_own(call.oid)
-            && let Some(kernel) = NativeCode::of(row).kernel
+            && !overrides::is_override(call.oid)
+            && let Some(kernel) = NativeCode::lookup(row).kernel
         {
-            function.body = Body::Kernel(kernel);
+            function.body = Implementation::Kernel(kernel);
         }
-        if matches!(function.body, Body::SetKernel(_) | Body::Query(_)) {
+        if matches!(function.body, Implementation::SetKernel(_) | Implementation::Query(_)) {
             function.result_row = rupg_analyze::out_columns(call)?.map(|columns| Record {
                 types: columns.iter().map(|column| column.ty).collect(),
                 names: Some(columns.into_iter().map(|column| column.name).collect()),
@@ -160,13 +164,13 @@ impl Function {
     /// Fails with 0A000 for a built-in function that FlareDB does not implement.
     pub fn check_exists(&self) -> Result<()> {
         match self.body {
-            Body::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
+            Implementation::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
             _ => Ok(()),
         }
     }
 
     pub fn may_change_settings(&self) -> bool {
-        matches!(self.body, Body::Routine(_)) && self.row.volatile == b'v'
+        matches!(self.body, Implementation::Routine(_)) && self.row.volatile == b'v'
     }
 
     #[inline]
@@ -214,18 +218,18 @@ impl Function {
             {
                 value
             }
-            Body::Kernel(kernel) => {
-                let value = kernel(&self.frame(runtime), arguments).map_err(|error| self.reword(error))?;
-                reserve_copies(&value, runtime).map(|()| value)
+            Implementation::Kernel(kernel) => {
+                let value = kernel(&self.call_info(runtime), arguments).map_err(|error| self.to_pg15_error(error))?;
+                check_memory_for_copies(&value, runtime).map(|()| value)
             }
-            Body::Comparison(kernel) => {
-                let (call, mut arguments) = (self.frame(runtime), arguments.to_vec());
-                for (argument_type, argument) in self.types.iter().zip(&mut arguments) {
-                    container::substitute(*argument_type, argument)?;
+            Implementation::Comparison(kernel) => {
+                let (call, mut arguments) = (self.call_info(runtime), arguments.to_vec());
+                for (argument_type, argument) in self.argument_types.iter().zip(&mut arguments) {
+                    container::replace_with_sort_keys(*argument_type, argument)?;
                 }
                 kernel(&call, &arguments)
             }
-            Body::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
+            Implementation::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
             _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
         }
     }
@@ -246,11 +250,13 @@ impl Function {
     /// without calling if there are none.
     fn call_with_printable(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
-        let arguments = &*any_array::arguments_for(self.result, &self.types, arguments);
-        let with_names = crate::extensions::object_names::printable_arguments(&self.types, arguments, runtime);
-        let with_both = lsn_output::printable_arguments(&self.types, with_names.as_deref().unwrap_or(arguments));
-        let (types, arguments) = with_both.or_else(|| with_names.map(|arguments| (self.types.clone(), arguments)))?;
-        Some(NativeCode::of(self.row).kernel?(&Call { args: &types, ..self.frame(runtime) }, &arguments))
+        let arguments = &*any_array::json_arguments(self.result, &self.argument_types, arguments);
+        let with_names = crate::extensions::object_names::printable_arguments(&self.argument_types, arguments, runtime);
+        let with_both =
+            lsn_output::printable_arguments(&self.argument_types, with_names.as_deref().unwrap_or(arguments));
+        let (types, arguments) =
+            with_both.or_else(|| with_names.map(|arguments| (self.argument_types.clone(), arguments)))?;
+        Some(NativeCode::lookup(self.row).kernel?(&Call { args: &types, ..self.call_info(runtime) }, &arguments))
     }
 
     /// Calls a set-returning function, and returns one value per row. A row with several columns is returned as a
@@ -258,23 +264,25 @@ impl Function {
     pub fn call_set(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let rows = match &self.body {
             _ if self.skips(arguments) => return Ok(Vec::new()),
-            Body::Kernel(_) | Body::Comparison(_) | Body::Expression(_) => {
+            Implementation::Kernel(_) | Implementation::Comparison(_) | Implementation::Expression(_) => {
                 return Ok(vec![self.call(arguments, runtime)?]);
             }
-            Body::Routine(function) => {
+            Implementation::Routine(function) => {
                 runtime.activate();
-                let values = Session::call_function(runtime, *function, &self.types, self.result, arguments);
+                let values = Session::call_function(runtime, *function, &self.argument_types, self.result, arguments);
                 return values.map_err(pg15::worded);
             }
-            Body::SetKernel(kernel) => kernel(&self.frame(runtime), arguments),
-            Body::Query(query) => rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime),
-            Body::Missing => self.check_exists().map(|()| Vec::new()),
+            Implementation::SetKernel(kernel) => kernel(&self.call_info(runtime), arguments),
+            Implementation::Query(query) => {
+                rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime)
+            }
+            Implementation::Missing => self.check_exists().map(|()| Vec::new()),
         };
         let value = |mut values: Vec<Value>| match &self.result_row {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
             None => values.pop().unwrap_or(Value::Null),
         };
-        Ok(rows.map_err(|error| self.reword(error))?.into_iter().map(value).collect())
+        Ok(rows.map_err(|error| self.to_pg15_error(error))?.into_iter().map(value).collect())
     }
 
     /// Starts a user-defined set-returning function, and returns a stream that computes its values on demand. Returns
@@ -286,10 +294,10 @@ impl Function {
         runtime: &Runtime<'_>,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         match (&self.body, runtime.functions) {
-            (Body::Routine(function), Some(functions)) if !self.skips(arguments) => {
+            (Implementation::Routine(function), Some(functions)) if !self.skips(arguments) => {
                 runtime.activate();
                 functions
-                    .stream(runtime, *function, (&self.types, self.result), arguments, is_in_from)
+                    .stream(runtime, *function, (&self.argument_types, self.result), arguments, is_in_from)
                     .map_err(pg15::worded)
             }
             _ => Ok(None),
@@ -302,24 +310,24 @@ impl Function {
         // generated by calling every function with NULLs and seeing which calls fail.
         self.row.strict
             && arguments.iter().any(|argument| matches!(argument, Value::Null))
-            && !matches!(self.body, Body::Missing)
+            && !matches!(self.body, Implementation::Missing)
     }
 
-    fn frame<'a>(&'a self, session: &'a Runtime<'_>) -> Call<'a> {
+    fn call_info<'a>(&'a self, session: &'a Runtime<'_>) -> Call<'a> {
         session.activate();
-        Call { session, args: &self.types, ret: self.result, variadic: self.is_variadic, want: None }
+        Call { session, args: &self.argument_types, ret: self.result, variadic: self.is_variadic, want: None }
     }
 
     #[cold]
-    fn reword(&self, error: Error) -> Error {
-        pg15::raised(error, &[self.row.oid])
+    fn to_pg15_error(&self, error: Error) -> Error {
+        pg15::adapt_runtime_error(error, &[self.row.oid])
     }
 }
 
 /// If a function's result `value` is large, checks that there is memory for a few copies of it, and fails with 53200
 /// otherwise. This stops a loop that keeps doubling a value before it exhausts memory.
 #[inline]
-fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
+fn check_memory_for_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
     /// How many times a value's size to allow for. For example, `x || x` copies `x` twice and builds a result of twice
     /// its size.
     const COPIES: usize = 4;
@@ -331,19 +339,19 @@ fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
 }
 
 /// Returns the implementation of a built-in function that is defined in SQL rather than in native code.
-fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body> {
+fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Implementation> {
     Ok(match rupg_func::function_body(function, types, runtime)? {
         Some(rupg_analyze::Body::Value(expr)) if tree::has_subquery(&expr) => {
-            Body::Query(Box::new(Query { targets: vec![tree::target(expr)], ..Query::default() }))
+            Implementation::Query(Box::new(Query { targets: vec![tree::target(expr)], ..Query::default() }))
         }
-        Some(rupg_analyze::Body::Value(expr)) => Body::Expression(Scalar::new(expr)),
+        Some(rupg_analyze::Body::Value(expr)) => Implementation::Expression(Scalar::new(expr)),
         Some(rupg_analyze::Body::Query(mut query)) => {
             if function == overrides::TS_DEBUG {
-                overrides::put_in(&mut query);
+                overrides::replace_in_query(&mut query);
             }
-            Body::Query(query)
+            Implementation::Query(query)
         }
-        Some(rupg_analyze::Body::Statements(_)) | None => Body::Missing,
+        Some(rupg_analyze::Body::Statements(_)) | None => Implementation::Missing,
     })
 }
 

@@ -20,12 +20,12 @@ pub fn implies(premises: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bo
         _ => premises.iter().any(|premise| match &premise.kind {
             ExprKind::Bool(BoolOp::And, parts) => implies(&Vec::from_iter(parts), claim, reads_row),
             ExprKind::Bool(BoolOp::Or, arms) => arms.iter().all(|arm| implies(&[arm], claim, reads_row)),
-            _ => is_same(premise, claim) || by_values(premise, claim, reads_row) == Some(true),
+            _ => is_same(premise, claim) || implies_by_constants(premise, claim, reads_row) == Some(true),
         }),
     }
 }
 
-fn by_values(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
+fn implies_by_constants(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
     let (premise, claim) = (Predicate::of(premise, reads_row)?, Predicate::of(claim, reads_row)?);
     let holds = |left: &Value, strategy: Strategy, right: &Value| {
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))

@@ -8,7 +8,7 @@ use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Record, Value, oid};
 
-use super::node::malformed;
+use super::node::malformed_expr_error;
 
 /// `pg_proc.oid` of [`to_jsonb`].
 pub(super) const TO_JSONB: u32 = 3787;
@@ -16,7 +16,7 @@ pub(super) const TO_JSONB: u32 = 3787;
 /// A faster implementation of `to_jsonb`. The rupg library's version builds a `json` text and parses it again.
 pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([argument_type], [value]) = (call.args, arguments) else {
-        return Err(malformed("to_jsonb without its argument"));
+        return Err(malformed_expr_error("to_jsonb without its argument"));
     };
     let mut text = String::new();
     write_value(*argument_type, value, call.session, &mut text).map(|()| Value::Text(text))
@@ -75,13 +75,13 @@ fn needs_escapes(text: &str) -> bool {
 }
 
 /// The fast path of `jsonb -> text`. Returns `None` if the general implementation must handle the case.
-pub(super) fn field(document: &str, key: &str) -> Option<Value> {
-    Some(find(document, key)?.map_or(Value::Null, Value::text))
+pub(super) fn object_field(document: &str, key: &str) -> Option<Value> {
+    Some(find_field(document, key)?.map_or(Value::Null, Value::text))
 }
 
 /// The fast path of `jsonb ->> text`. Returns `None` if the general implementation must handle the case.
-pub(super) fn field_text(document: &str, key: &str) -> Option<Value> {
-    match find(document, key)? {
+pub(super) fn object_field_text(document: &str, key: &str) -> Option<Value> {
+    match find_field(document, key)? {
         None | Some("null") => Some(Value::Null),
         Some(value) => match value.strip_prefix('"') {
             Some(string) => string.strip_suffix('"').filter(|text| !text.contains('\\')).map(Value::text),
@@ -91,7 +91,7 @@ pub(super) fn field_text(document: &str, key: &str) -> Option<Value> {
 }
 
 /// The text of a field's value; `Some(None)` if the object has no such field.
-fn find<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
+fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
     if needs_escapes(key) {
         return None;
     }

@@ -12,7 +12,7 @@ use rupg_types::{
 use super::fast_path;
 use crate::{
     Runtime, SessionSnapshot,
-    catalog::types::use_learned_for,
+    catalog::types::install_types_for,
     extensions::base_type,
     functions::operators::order_class,
     values::{io, keys},
@@ -72,7 +72,7 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 /// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-    use_learned_for(type_oid);
+    install_types_for(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
@@ -139,7 +139,7 @@ impl KeyEncoding {
             oid::XID8 | oid::PG_LSN | oid::MACADDR8 => KeyEncoding::Unsigned,
             oid::JSONB => KeyEncoding::Jsonb,
             oid::OIDVECTOR => KeyEncoding::OidVector,
-            _ if base_type::exactly(type_oid).is_some() => KeyEncoding::Extension(type_oid),
+            _ if base_type::find_by_oid(type_oid).is_some() => KeyEncoding::Extension(type_oid),
             _ => {
                 let inner = match builtin::type_by_oid(type_oid).map(|row| (row.kind, row)) {
                     Some((b'e', _)) => return KeyEncoding::Enum,
@@ -158,51 +158,51 @@ impl KeyEncoding {
         match value {
             Value::Int8(number) if self == KeyEncoding::Unsigned => out.extend_from_slice(&number.to_be_bytes()),
             Value::Int8(number) | Value::Time(number) | Value::Timestamp(number) | Value::TimestampTz(number) => {
-                integer(*number, out)
+                encode_integer(*number, out)
             }
-            Value::Int4(number) | Value::Date(number) => integer((*number).into(), out),
-            Value::Int2(number) => integer((*number).into(), out),
+            Value::Int4(number) | Value::Date(number) => encode_integer((*number).into(), out),
+            Value::Int2(number) => encode_integer((*number).into(), out),
             Value::Oid(label) if self == KeyEncoding::Enum => {
                 let unknown = || Error::internal(format!("invalid internal value for enum: {label}"));
-                length(builtin::enum_label_place(*label).ok_or_else(unknown)?, out);
+                encode_length(builtin::enum_label_place(*label).ok_or_else(unknown)?, out);
             }
-            Value::Oid(number) => integer((*number).into(), out),
+            Value::Oid(number) => encode_integer((*number).into(), out),
             Value::Bool(truth) => out.push((*truth).into()),
             Value::Char(byte) => out.push(*byte),
-            Value::Float4(number) => float((*number).into(), out),
-            Value::Float8(number) => float(*number, out),
+            Value::Float4(number) => encode_float((*number).into(), out),
+            Value::Float8(number) => encode_float(*number, out),
             Value::Numeric(_) | Value::Interval(_) | Value::TimeTz(..) => keys::write(0, value, out)?,
-            Value::Text(text) => self.text(text, out)?,
-            Value::Bytea(bytes) => string(bytes, out),
+            Value::Text(text) => self.encode_text(text, out)?,
+            Value::Bytea(bytes) => encode_string(bytes, out),
             Value::Uuid(bytes) => out.extend_from_slice(bytes),
-            Value::Inet(address) => inet(address, out),
-            Value::Array(array) => self.array(array, out)?,
+            Value::Inet(address) => encode_inet(address, out),
+            Value::Array(array) => self.encode_array(array, out)?,
             Value::Record(row) => {
                 for (field_type, field) in row.types.iter().zip(&row.values) {
                     KeyEncoding::of(*field_type).item(field, out)?;
                 }
                 out.push(END);
             }
-            Value::Range(range) => self.range(range, out)?,
+            Value::Range(range) => self.encode_range(range, out)?,
             Value::Multirange(ranges) => {
-                ranges.iter().try_for_each(|range| self.range(range, out))?;
+                ranges.iter().try_for_each(|range| self.encode_range(range, out))?;
                 out.push(END);
             }
-            Value::TsVector(lexemes) => tsvector(lexemes, out),
-            Value::TsQuery(items) => tsquery(items, out),
+            Value::TsVector(lexemes) => encode_tsvector(lexemes, out),
+            Value::TsQuery(items) => encode_tsquery(items, out),
             Value::JsonPath(_) | Value::Null => super::serialize(value, out),
         }
         Ok(())
     }
 
-    fn text(self, text: &str, out: &mut Vec<u8>) -> Result<()> {
+    fn encode_text(self, text: &str, out: &mut Vec<u8>) -> Result<()> {
         match self {
-            KeyEncoding::BlankPadded => string(text.trim_end_matches(' ').as_bytes(), out),
-            KeyEncoding::Jsonb => jsonb(text, out)?,
-            KeyEncoding::Extension(type_oid) if let Some(base) = base_type::exactly(type_oid) => {
-                string((base.sort_key)(text)?.as_bytes(), out)
+            KeyEncoding::BlankPadded => encode_string(text.trim_end_matches(' ').as_bytes(), out),
+            KeyEncoding::Jsonb => encode_jsonb(text, out)?,
+            KeyEncoding::Extension(type_oid) if let Some(base) = base_type::find_by_oid(type_oid) => {
+                encode_string((base.sort_key)(text)?.as_bytes(), out)
             }
-            _ => string(text.as_bytes(), out),
+            _ => encode_string(text.as_bytes(), out),
         }
         Ok(())
     }
@@ -215,19 +215,19 @@ impl KeyEncoding {
     }
 
     /// Encodes an array, which is ordered by its elements and then by its dimensions (manual, 9.19).
-    fn array(self, array: &Array<Value>, out: &mut Vec<u8>) -> Result<()> {
+    fn encode_array(self, array: &Array<Value>, out: &mut Vec<u8>) -> Result<()> {
         if self == KeyEncoding::OidVector && !matches!(array.values.first(), Some(Some(Value::Array(_)))) {
-            length(array.values.len(), out);
+            encode_length(array.values.len(), out);
         }
         array.values.iter().try_for_each(|element| self.item(element.as_ref().unwrap_or(&Value::Null), out))?;
         out.extend([END, array.dims.len() as u8]);
-        array.dims.iter().for_each(|dimension| integer(dimension.len.into(), out));
-        array.dims.iter().for_each(|dimension| integer(dimension.lower.into(), out));
+        array.dims.iter().for_each(|dimension| encode_integer(dimension.len.into(), out));
+        array.dims.iter().for_each(|dimension| encode_integer(dimension.lower.into(), out));
         Ok(())
     }
 
     /// Encodes a range. The empty range sorts first; others are ordered by lower bound, then by upper bound.
-    fn range(self, range: &Range, out: &mut Vec<u8>) -> Result<()> {
+    fn encode_range(self, range: &Range, out: &mut Vec<u8>) -> Result<()> {
         let has = |flag: u8| range.flags & flag != 0;
         if has(RANGE_EMPTY) {
             out.push(END);
@@ -250,19 +250,19 @@ impl KeyEncoding {
 /// Encodes an integer as one byte for the sign and length, followed by its significant bytes. Small numbers thus get
 /// short keys, which fit in the fixed-size prefix that a sort compares first.
 #[inline]
-fn integer(number: i64, out: &mut Vec<u8>) {
+fn encode_integer(number: i64, out: &mut Vec<u8>) {
     let unused = (if number < 0 { !number } else { number }).leading_zeros() / 8;
     out.push(if number < 0 { unused } else { 17 - unused } as u8);
     out.extend_from_slice(&number.wrapping_shl(8 * unused).to_be_bytes());
     out.truncate(out.len() - unused as usize);
 }
 
-fn length(count: usize, out: &mut Vec<u8>) {
-    integer(count as i64, out);
+fn encode_length(count: usize, out: &mut Vec<u8>) {
+    encode_integer(count as i64, out);
 }
 
 /// Encodes a float so that both zeros are equal and NaN is the greatest value.
-fn float(number: f64, out: &mut Vec<u8>) {
+fn encode_float(number: f64, out: &mut Vec<u8>) {
     let bits = match number {
         _ if number.is_nan() => u64::MAX,
         ..0.0 => !number.to_bits(),
@@ -272,7 +272,7 @@ fn float(number: f64, out: &mut Vec<u8>) {
 }
 
 /// Encodes a string, terminated by two zero bytes. A zero inside it is escaped as 0x00 0x01.
-fn string(bytes: &[u8], out: &mut Vec<u8>) {
+fn encode_string(bytes: &[u8], out: &mut Vec<u8>) {
     if bytes.contains(&0) {
         out.extend(bytes.iter().flat_map(|byte| [*byte, 1].into_iter().take(if *byte == 0 { 2 } else { 1 })));
     } else {
@@ -282,7 +282,7 @@ fn string(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Encodes an address as its family, the bits of its network part, and then the whole address.
-fn inet(address: &Inet, out: &mut Vec<u8>) {
+fn encode_inet(address: &Inet, out: &mut Vec<u8>) {
     out.push(address.family.max_bits());
     let bits = address.addr.iter().flat_map(|byte| (0..8).rev().map(move |bit| ITEM + (byte >> bit & 1)));
     out.extend(bits.take(address.bits.into()).chain([END]));
@@ -291,23 +291,23 @@ fn inet(address: &Inet, out: &mut Vec<u8>) {
 
 /// Encodes `jsonb` so that it sorts as in PostgreSQL (manual, 8.14.4). A top-level scalar sorts like a one-element
 /// array, just before the real one-element arrays.
-fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
+fn encode_jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
     let tree = JsonTree::parse(text)?;
     let container = |rank, count, is_real: bool, out: &mut Vec<u8>| {
         out.push(rank);
-        length(count, out);
+        encode_length(count, out);
         out.push(is_real.into());
     };
     for token in tree.tokens() {
         match token {
             JsonToken::End { .. } => {}
-            JsonToken::Key(key, _) => string(key.as_bytes(), out),
+            JsonToken::Key(key, _) => encode_string(key.as_bytes(), out),
             JsonToken::Begin { raw: true, .. } => container(4, 1, false, out),
             JsonToken::Begin { node, .. } | JsonToken::Scalar { node, .. } => match tree.item(node) {
                 JsonItem::Null => out.push(0),
                 JsonItem::String(text) => {
                     out.push(1);
-                    string(text.as_bytes(), out);
+                    encode_string(text.as_bytes(), out);
                 }
                 JsonItem::Number => {
                     out.push(2);
@@ -324,13 +324,13 @@ fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
 
 /// Encodes a `tsvector` so that it sorts as under PostgreSQL's `silly_cmp_tsvector`: by stored size, then by lexemes,
 /// whose positions compare in descending order.
-fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
-    length(rupg_types::tsvector_size(lexemes), out);
-    length(lexemes.len(), out);
+fn encode_tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
+    encode_length(rupg_types::tsvector_size(lexemes), out);
+    encode_length(lexemes.len(), out);
     for lexeme in lexemes {
         out.push(lexeme.positions.is_empty().into());
-        string(lexeme.word.as_bytes(), out);
-        integer(-(lexeme.positions.len() as i64), out);
+        encode_string(lexeme.word.as_bytes(), out);
+        encode_integer(-(lexeme.positions.len() as i64), out);
         // The two highest bits are the weight, which is compared after the position.
         out.extend(lexeme.positions.iter().flat_map(|position| (!position.rotate_left(2)).to_be_bytes()));
     }
@@ -338,10 +338,10 @@ fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
 
 /// Encodes a `tsquery` so that it sorts as under PostgreSQL's `CompareTSQ`: by size, then by its items in prefix order.
 /// The distance of a phrase operator is compared after the operands.
-fn tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
+fn encode_tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
     let stored_bytes = |item: &QueryItem| if let QueryItem::Operand { word, .. } = item { word.len() + 1 } else { 0 };
-    length(items.len(), out);
-    length(items.iter().map(stored_bytes).sum(), out);
+    encode_length(items.len(), out);
+    encode_length(items.iter().map(stored_bytes).sum(), out);
     // The stack of operators whose operands are still being encoded. Each entry tells whether the operator's last
     // operand has begun, and holds its phrase distance.
     let mut open: Vec<(bool, u16)> = Vec::new();
@@ -353,8 +353,8 @@ fn tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
             }
             QueryItem::Operand { word, .. } => {
                 out.push(1);
-                integer(-i64::from(rupg_types::legacy_crc32(word.as_bytes())), out);
-                string(word.as_bytes(), out);
+                encode_integer(-i64::from(rupg_types::legacy_crc32(word.as_bytes())), out);
+                encode_string(word.as_bytes(), out);
                 while let Some((_, distance)) = open.pop_if(|(is_last, _)| std::mem::replace(is_last, true)) {
                     out.extend((!distance).to_be_bytes());
                 }

@@ -49,11 +49,11 @@ pub use incomparable::{RowField, RowShapes, dissimilar_fields, incomparable_fiel
 pub use key_encoding::{
     enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
 };
-use node::{EvalScope, Node};
+use node::{CompiledExpr, EvalScope};
 pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
-pub(crate) use sort_order::default_order;
+pub(crate) use sort_order::compare_default;
 
 /// Builds the expression that reads a register, that is, one column of the executor's current row.
 pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
@@ -92,11 +92,11 @@ pub fn named_row(names: Vec<String>, fields: Vec<Expr>, type_oid: u32) -> Expr {
 }
 
 /// An expression and its compiled form, which is built on first use. Clones share both.
-pub(crate) struct LazyProgram<T>(Arc<(Expr, OnceLock<T>)>);
+pub(crate) struct LazyCompiledExpr<T>(Arc<(Expr, OnceLock<T>)>);
 
-impl<T> LazyProgram<T> {
+impl<T> LazyCompiledExpr<T> {
     pub fn new(expr: Expr) -> Self {
-        LazyProgram(Arc::new((expr, OnceLock::new())))
+        LazyCompiledExpr(Arc::new((expr, OnceLock::new())))
     }
 
     pub fn expr(&self) -> &Expr {
@@ -114,19 +114,19 @@ impl<T> LazyProgram<T> {
     }
 }
 
-impl<T> Clone for LazyProgram<T> {
+impl<T> Clone for LazyCompiledExpr<T> {
     fn clone(&self) -> Self {
-        LazyProgram(Arc::clone(&self.0))
+        LazyCompiledExpr(Arc::clone(&self.0))
     }
 }
 
-impl<T> PartialEq for LazyProgram<T> {
+impl<T> PartialEq for LazyCompiledExpr<T> {
     fn eq(&self, other: &Self) -> bool {
         self.expr() == other.expr()
     }
 }
 
-impl<T> fmt::Debug for LazyProgram<T> {
+impl<T> fmt::Debug for LazyCompiledExpr<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.expr().fmt(formatter)
     }
@@ -134,12 +134,12 @@ impl<T> fmt::Debug for LazyProgram<T> {
 
 /// An expression that yields one value. It caches the functions and domain constraints that it looks up on first use.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Scalar(LazyProgram<Node>);
+pub struct Scalar(LazyCompiledExpr<CompiledExpr>);
 
 impl Scalar {
     /// Wraps an expression, which is compiled on first use.
     pub fn new(expr: Expr) -> Self {
-        Scalar(LazyProgram::new(expr))
+        Scalar(LazyCompiledExpr::new(expr))
     }
 
     /// Returns the uncompiled expression.
@@ -152,17 +152,17 @@ impl Scalar {
     /// not implemented.
     #[inline]
     pub fn eval(&self, environment: &mut dyn Environment) -> Result<Value> {
-        self.node(environment)?.value(&mut EvalScope::new(environment))
+        self.compiled_node(environment)?.value(&mut EvalScope::new(environment))
     }
 
     /// Evaluates a condition, treating NULL as false.
     #[inline]
     pub fn is_true(&self, environment: &mut dyn Environment) -> Result<bool> {
-        Ok(self.node(environment)?.truth(&mut EvalScope::new(environment))? == Some(true))
+        Ok(self.compiled_node(environment)?.truth(&mut EvalScope::new(environment))? == Some(true))
     }
 
     #[inline]
-    fn node(&self, environment: &dyn Environment) -> Result<&Node> {
+    fn compiled_node(&self, environment: &dyn Environment) -> Result<&CompiledExpr> {
         environment.runtime().activate();
         self.0.get(|expr| Compiler::root(expr, environment.runtime()))
     }

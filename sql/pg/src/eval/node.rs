@@ -12,13 +12,13 @@ use crate::Runtime;
 pub(super) struct EvalScope<'a> {
     pub environment: &'a mut dyn Environment,
     /// The value of `CaseTest`: the operand of CASE, an array element being cast, or the old value in an assignment.
-    placeholder: Option<Value>,
+    case_test_value: Option<Value>,
 }
 
 impl<'a> EvalScope<'a> {
     #[inline]
     pub fn new(environment: &'a mut dyn Environment) -> Self {
-        EvalScope { environment, placeholder: None }
+        EvalScope { environment, case_test_value: None }
     }
 
     #[inline]
@@ -26,11 +26,11 @@ impl<'a> EvalScope<'a> {
         self.environment.runtime()
     }
 
-    /// Runs `body` while [`Node::Placeholder`] evaluates to `value`, such as the operand of a CASE.
+    /// Runs `body` while [`CompiledExpr::Placeholder`] evaluates to `value`, such as the operand of a CASE.
     pub fn with_placeholder<T>(&mut self, value: Value, body: impl FnOnce(&mut Self) -> T) -> T {
-        let outer = self.placeholder.replace(value);
+        let outer = self.case_test_value.replace(value);
         let result = body(self);
-        self.placeholder = outer;
+        self.case_test_value = outer;
         result
     }
 
@@ -53,7 +53,7 @@ impl<'a> EvalScope<'a> {
 type Closure<T> = Box<dyn Fn(&mut EvalScope<'_>) -> Result<T> + Send + Sync>;
 
 /// A compiled expression. The positions in `Register` and `Parameter` are 0-based.
-pub(super) enum Node {
+pub(super) enum CompiledExpr {
     Constant(Value),
     Register(usize),
     Parameter(usize),
@@ -63,20 +63,20 @@ pub(super) enum Node {
     Computation(Closure<Value>),
 }
 
-impl Node {
+impl CompiledExpr {
     pub fn predicate(test: impl Fn(&mut EvalScope<'_>) -> Result<Option<bool>> + Send + Sync + 'static) -> Self {
-        Node::Predicate(Box::new(test))
+        CompiledExpr::Predicate(Box::new(test))
     }
 
     pub fn computation(compute: impl Fn(&mut EvalScope<'_>) -> Result<Value> + Send + Sync + 'static) -> Self {
-        Node::Computation(Box::new(compute))
+        CompiledExpr::Computation(Box::new(compute))
     }
 
     #[inline]
     pub fn value(&self, scope: &mut EvalScope<'_>) -> Result<Value> {
         match self {
-            Node::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
-            Node::Computation(compute) => compute(scope),
+            CompiledExpr::Predicate(test) => Ok(test(scope)?.map_or(Value::Null, Value::Bool)),
+            CompiledExpr::Computation(compute) => compute(scope),
             _ => self.read(&None, scope).cloned(),
         }
     }
@@ -84,7 +84,7 @@ impl Node {
     #[inline]
     pub fn truth(&self, scope: &mut EvalScope<'_>) -> Result<Option<bool>> {
         match self {
-            Node::Predicate(test) => test(scope),
+            CompiledExpr::Predicate(test) => test(scope),
             _ => self.inspect(scope, |value, _| Ok(value.as_bool())),
         }
     }
@@ -94,7 +94,7 @@ impl Node {
     #[inline]
     pub fn compute(&self, scope: &mut EvalScope<'_>) -> Result<Option<Value>> {
         match self {
-            Node::Predicate(_) | Node::Computation(_) => self.value(scope).map(Some),
+            CompiledExpr::Predicate(_) | CompiledExpr::Computation(_) => self.value(scope).map(Some),
             _ => Ok(None),
         }
     }
@@ -106,13 +106,13 @@ impl Node {
     #[inline]
     pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a EvalScope<'_>) -> Result<&'a Value> {
         let value = match self {
-            Node::Constant(value) => Some(value),
-            Node::Register(at) => scope.environment.registers().get(*at),
-            Node::Parameter(at) => scope.environment.parameters().get(*at),
-            Node::Placeholder => scope.placeholder.as_ref(),
-            Node::Predicate(_) | Node::Computation(_) => computed.as_ref(),
+            CompiledExpr::Constant(value) => Some(value),
+            CompiledExpr::Register(at) => scope.environment.registers().get(*at),
+            CompiledExpr::Parameter(at) => scope.environment.parameters().get(*at),
+            CompiledExpr::Placeholder => scope.case_test_value.as_ref(),
+            CompiledExpr::Predicate(_) | CompiledExpr::Computation(_) => computed.as_ref(),
         };
-        value.ok_or_else(|| malformed("a column or a parameter without a value"))
+        value.ok_or_else(|| malformed_expr_error("a column or a parameter without a value"))
     }
 
     /// Evaluates the node, and lends its value to `body`.
@@ -129,8 +129,8 @@ impl Node {
 
 /// Evaluates two nodes in order, and lends their values to `body`.
 #[inline]
-pub(super) fn inspect_pair<T>(
-    [left, right]: &[Node; 2],
+pub(super) fn with_evaluated_pair<T>(
+    [left, right]: &[CompiledExpr; 2],
     scope: &mut EvalScope<'_>,
     body: impl FnOnce(&Value, &Value, &EvalScope<'_>) -> Result<T>,
 ) -> Result<T> {
@@ -139,7 +139,7 @@ pub(super) fn inspect_pair<T>(
 }
 
 /// Evaluates nodes in order.
-pub(super) fn values(nodes: &[Node], scope: &mut EvalScope<'_>) -> Result<Vec<Value>> {
+pub(super) fn eval_all(nodes: &[CompiledExpr], scope: &mut EvalScope<'_>) -> Result<Vec<Value>> {
     let mut values = Vec::with_capacity(nodes.len());
     for node in nodes {
         values.push(node.value(scope)?);
@@ -149,6 +149,6 @@ pub(super) fn values(nodes: &[Node], scope: &mut EvalScope<'_>) -> Result<Vec<Va
 
 /// Builds the internal error for an expression that the analyser or the planner should have rejected.
 #[cold]
-pub(super) fn malformed(description: &str) -> Error {
+pub(super) fn malformed_expr_error(description: &str) -> Error {
     Error::internal(format!("an expression has {description}"))
 }

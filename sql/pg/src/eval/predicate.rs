@@ -107,7 +107,7 @@ impl<'a> Predicate<'a> {
             ExprKind::BooleanTest(subject, BoolTest::IsTrue) => truth(subject, &TRUE),
             ExprKind::BooleanTest(subject, BoolTest::IsFalse) => truth(subject, &FALSE),
             ExprKind::Bool(BoolOp::Not, parts) => truth(parts.first()?, &FALSE),
-            ExprKind::Bool(BoolOp::Or, arms) => Self::of_equalities(arms, reads_row),
+            ExprKind::Bool(BoolOp::Or, arms) => Self::from_equalities(arms, reads_row),
             ExprKind::ScalarArrayOp { func, any: true, args } => {
                 let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
                 let (class, other) = operator.classes(subject.ty, element_type(array.ty));
@@ -147,7 +147,7 @@ impl<'a> Predicate<'a> {
     }
 
     /// Converts an OR of equalities on one subject, such as `a = 1 OR a IN (2, 3)`, to one list test.
-    fn of_equalities(arms: &'a [Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
+    fn from_equalities(arms: &'a [Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
         let (mut first, mut values) = (None, Vec::new());
         for arm in arms {
             let Predicate { subject, class, test } = Self::of(arm, reads_row)?;

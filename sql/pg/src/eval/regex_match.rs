@@ -25,7 +25,7 @@ const CLASSES: [&str; 12] =
 struct CachedPattern {
     text: String,
     ignores_case: bool,
-    uses: u32,
+    use_count: u32,
     /// The compiled pattern. `None` before it is compiled, and if it cannot be translated for the crate `regex`.
     regex: Option<Regex>,
 }
@@ -45,11 +45,11 @@ pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Opti
             patterns.iter_mut().find(|candidate| candidate.text == pattern && candidate.ignores_case == ignores_case)
         else {
             patterns.truncate(CACHED_PATTERNS - 1);
-            patterns.push_front(CachedPattern { text: pattern.to_owned(), ignores_case, uses: 1, regex: None });
+            patterns.push_front(CachedPattern { text: pattern.to_owned(), ignores_case, use_count: 1, regex: None });
             return None;
         };
-        cached.uses = cached.uses.saturating_add(1);
-        if cached.uses == USES_BEFORE_COMPILING {
+        cached.use_count = cached.use_count.saturating_add(1);
+        if cached.use_count == USES_BEFORE_COMPILING {
             cached.regex = compile(pattern, ignores_case);
         }
         Some(cached.regex.as_ref()?.is_match(subject.as_bytes()))

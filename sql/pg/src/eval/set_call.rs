@@ -10,9 +10,9 @@ use rupg_common::Result;
 use rupg_func::{Call, SetKernel};
 use rupg_types::{Value, oid};
 
-use super::{Environment, LazyProgram, Scalar, function::Function};
+use super::{Environment, LazyCompiledExpr, Scalar, function::Function};
 use crate::{
-    compat::column_definitions::{self, Field},
+    compat::column_definitions::{self, ResultColumn},
     functions::{overrides, sizes},
     runtime::ValueStream,
 };
@@ -29,17 +29,17 @@ const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
 /// A function call that returns any number of rows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SetCall {
-    program: LazyProgram<Program>,
+    program: LazyCompiledExpr<CompiledCall>,
     /// The number of output columns, if each returned row is expanded into columns. `None` if each value is one column.
-    width: Option<usize>,
+    column_count: Option<usize>,
     /// True if the call is in FROM rather than in a select list. In FROM, PostgreSQL always runs a function to
     /// completion.
     is_in_from: bool,
     /// The columns with their base types, if the call may return anonymous rows with other fields.
-    checked_columns: Option<Arc<[Field]>>,
+    checked_columns: Option<Arc<[ResultColumn]>>,
 }
 
-enum Program {
+enum CompiledCall {
     Set(Box<Function>, Vec<Scalar>),
     Single(Scalar),
 }
@@ -47,7 +47,7 @@ enum Program {
 impl SetCall {
     /// Creates a call in a select list. Its rows have one column, which may be a record.
     pub fn in_select_list(expr: Expr) -> Self {
-        SetCall { program: LazyProgram::new(expr), width: None, is_in_from: false, checked_columns: None }
+        SetCall { program: LazyCompiledExpr::new(expr), column_count: None, is_in_from: false, checked_columns: None }
     }
 
     /// Creates a call in FROM with these columns. An expression that is not set-returning yields one row.
@@ -55,10 +55,11 @@ impl SetCall {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         // A function's rows already have the types of its columns.
         let returns_any_row = !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_));
-        let field = |column: &Column| Field { name: String::new(), oid: rupg_func::base_type(column.ty), type_mod: -1 };
+        let field =
+            |column: &Column| ResultColumn { name: String::new(), oid: rupg_func::base_type(column.ty), type_mod: -1 };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
         let width = (!is_scalar).then_some(columns.len());
-        SetCall { program: LazyProgram::new(expr), width, is_in_from: true, checked_columns }
+        SetCall { program: LazyCompiledExpr::new(expr), column_count: width, is_in_from: true, checked_columns }
     }
 
     /// Returns the function call as an expression.
@@ -71,29 +72,29 @@ impl SetCall {
         let program = self.program.get(|expr| match &expr.kind {
             ExprKind::Func(call) if call.retset => {
                 let (function, arguments) = Function::of_call(call, expr.ty, environment.runtime())?;
-                Ok(Program::Set(Box::new(function), arguments.iter().cloned().map(Scalar::new).collect()))
+                Ok(CompiledCall::Set(Box::new(function), arguments.iter().cloned().map(Scalar::new).collect()))
             }
-            _ => Ok(Program::Single(Scalar::new(expr.clone()))),
+            _ => Ok(CompiledCall::Single(Scalar::new(expr.clone()))),
         })?;
         let source = match program {
-            Program::Single(value) => Source::Values(vec![value.eval(environment)?].into_iter()),
-            Program::Set(function, arguments) => {
+            CompiledCall::Single(value) => ValueSource::Values(vec![value.eval(environment)?].into_iter()),
+            CompiledCall::Set(function, arguments) => {
                 let arguments =
                     arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<Vec<_>>>()?;
                 match function.stream(&arguments, self.is_in_from, environment.runtime())? {
                     Some(stream) => {
                         let batch_size = if self.is_in_from { FUNCTION_BATCH } else { 1 };
-                        Source::Stream { stream: Some(stream), batch_size, batch: vec::IntoIter::default() }
+                        ValueSource::Stream { stream: Some(stream), batch_size, batch: vec::IntoIter::default() }
                     }
-                    None => Source::new(function, arguments, environment)?,
+                    None => ValueSource::new(function, arguments, environment)?,
                 }
             }
         };
-        let is_running = matches!(&source, Source::Stream { stream: Some(stream), .. } if !stream.is_complete());
+        let is_running = matches!(&source, ValueSource::Stream { stream: Some(stream), .. } if !stream.is_complete());
         Ok(SetRows {
             must_be_stored: self.is_in_from && is_running,
             source,
-            width: self.width,
+            column_count: self.column_count,
             checked_columns: self.checked_columns.clone(),
         })
     }
@@ -103,9 +104,9 @@ impl SetCall {
 pub struct SetRows {
     /// The rows come from a running function in FROM. The caller must read and store all of them before using any.
     pub must_be_stored: bool,
-    source: Source,
-    width: Option<usize>,
-    checked_columns: Option<Arc<[Field]>>,
+    source: ValueSource,
+    column_count: Option<usize>,
+    checked_columns: Option<Arc<[ResultColumn]>>,
 }
 
 impl SetRows {
@@ -114,7 +115,7 @@ impl SetRows {
         row.clear();
         match self.source.next(environment)? {
             None => return Ok(false),
-            Some(Value::Record(record)) if self.width.is_some() => {
+            Some(Value::Record(record)) if self.column_count.is_some() => {
                 if let Some(columns) = &self.checked_columns
                     && !record.types.iter().eq(columns.iter().map(|column| &column.oid))
                 {
@@ -126,14 +127,14 @@ impl SetRows {
             }
             Some(value) => row.push(value),
         }
-        if let Some(width) = self.width {
+        if let Some(width) = self.column_count {
             row.resize(width, Value::Null);
         }
         Ok(true)
     }
 }
 
-enum Source {
+enum ValueSource {
     /// A user-defined function that computes its values on demand. `batch` holds the values that are computed but not
     /// yet returned, and `stream` produces the rest.
     Stream {
@@ -143,7 +144,7 @@ enum Source {
     },
     Values(vec::IntoIter<Value>),
     Elements(vec::IntoIter<Option<Value>>),
-    Fields(TextFields),
+    Fields(StringToTableIter),
     Integers {
         next: Option<i64>,
         last: i64,
@@ -159,22 +160,27 @@ enum Source {
     },
 }
 
-impl Source {
+impl ValueSource {
     fn new(function: &Function, mut arguments: Vec<Value>, environment: &dyn Environment) -> Result<Self> {
         if let (overrides::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
-            return Ok(Source::Elements(std::mem::take(&mut array.values).into_iter()));
+            return Ok(ValueSource::Elements(std::mem::take(&mut array.values).into_iter()));
         }
         if let (true, [Value::Text(text), rest @ ..]) =
             (STRING_TO_TABLE.contains(&function.row.oid), &mut arguments[..])
         {
             let [delimiter, null] = [0, 1].map(|at| rest.get(at).and_then(Value::as_str).map(str::to_owned));
             let start = (!text.is_empty()).then_some(0);
-            return Ok(Source::Fields(TextFields { text: std::mem::take(text), delimiter, null, start }));
+            return Ok(ValueSource::Fields(StringToTableIter {
+                text: std::mem::take(text),
+                delimiter,
+                null_string: null,
+                start,
+            }));
         }
         if sizes::is_series(function.row.oid) && !function.skips(&arguments) {
             let integer = |at: usize| arguments.get(at).map_or(Some(1), Value::as_i64);
             if let (next, Some(last), Some(step @ (..=-1 | 1..))) = (integer(0), integer(1), integer(2)) {
-                return Ok(Source::Integers {
+                return Ok(ValueSource::Integers {
                     next,
                     last,
                     step,
@@ -182,30 +188,30 @@ impl Source {
                 });
             }
             if let Some(kernel) = rupg_func::set_kernel(function.row.oid) {
-                return Ok(Source::Series { kernel, arguments: Some(arguments), batch: vec::IntoIter::default() });
+                return Ok(ValueSource::Series { kernel, arguments: Some(arguments), batch: vec::IntoIter::default() });
             }
         }
-        Ok(Source::Values(function.call_set(&arguments, environment.runtime())?.into_iter()))
+        Ok(ValueSource::Values(function.call_set(&arguments, environment.runtime())?.into_iter()))
     }
 
     fn next(&mut self, environment: &dyn Environment) -> Result<Option<Value>> {
         Ok(match self {
-            Source::Stream { stream, batch_size, batch } => {
+            ValueSource::Stream { stream, batch_size, batch } => {
                 if let Some(mut rest) = stream.take_if(|_| batch.len() == 0) {
                     *batch = rest.next(*batch_size, environment.runtime())?.into_iter();
                     *stream = (batch.len() == *batch_size).then_some(rest);
                 }
                 batch.next()
             }
-            Source::Values(values) => values.next(),
-            Source::Elements(elements) => elements.next().map(|element| element.unwrap_or(Value::Null)),
-            Source::Fields(fields) => fields.next(),
-            Source::Integers { next, last, step, is_int4 } => {
+            ValueSource::Values(values) => values.next(),
+            ValueSource::Elements(elements) => elements.next().map(|element| element.unwrap_or(Value::Null)),
+            ValueSource::Fields(fields) => fields.next(),
+            ValueSource::Integers { next, last, step, is_int4 } => {
                 let current = next.filter(|current| if *step > 0 { *current <= *last } else { *current >= *last });
                 *next = current.and_then(|current| current.checked_add(*step));
                 current.map(|current| if *is_int4 { Value::Int4(current as i32) } else { Value::Int8(current) })
             }
-            Source::Series { kernel, arguments, batch } => {
+            ValueSource::Series { kernel, arguments, batch } => {
                 if let Some(mut rest) = arguments.take_if(|_| batch.len() == 0) {
                     let want = Some(SERIES_BATCH + 1);
                     let mut rows = kernel(
@@ -225,16 +231,16 @@ impl Source {
 }
 
 /// An iterator over the remaining fields of a `string_to_table` call.
-struct TextFields {
+struct StringToTableIter {
     text: String,
     /// The delimiter. With `None`, each character is a field.
     delimiter: Option<String>,
-    null: Option<String>,
+    null_string: Option<String>,
     /// The offset of the next field; `None` at the end.
     start: Option<usize>,
 }
 
-impl TextFields {
+impl StringToTableIter {
     fn next(&mut self) -> Option<Value> {
         let rest = &self.text[self.start?..];
         let (field, behind) = match self.delimiter.as_deref() {
@@ -251,6 +257,6 @@ impl TextFields {
             Some(_) => (rest, None),
         };
         self.start = behind.map(|behind| self.text.len() - behind.len());
-        Some(if self.null.as_deref() == Some(field) { Value::Null } else { Value::text(field) })
+        Some(if self.null_string.as_deref() == Some(field) { Value::Null } else { Value::text(field) })
     }
 }

@@ -12,7 +12,7 @@ use rupg_types::{Value, oid};
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
 use crate::{
     Runtime,
-    collation::{Collator, TextForm},
+    collation::{Collator, TextComparison},
 };
 
 /// The order of one sort or grouping key. Two types that compare alike, such as `int4` and `int8`, have equal
@@ -29,11 +29,11 @@ pub struct SortOrder {
     /// The order of the texts in the values. `None` for the order of their bytes.
     pub collator: Option<Collator>,
     /// For ORDER BY … USING with a non-default order: the operator's function and its operand type.
-    precedes: Option<(u32, u32)>,
+    using_operator: Option<(u32, u32)>,
 }
 
 /// Compares two non-NULL values in the default sort order of their type.
-pub(crate) fn default_order(type_oid: u32, left: &Value, right: &Value) -> Result<Ordering> {
+pub(crate) fn compare_default(type_oid: u32, left: &Value, right: &Value) -> Result<Ordering> {
     match fast_path::compare(left, right).filter(|_| fast_path::is_comparable(type_oid)) {
         Some(order) => Ok(order),
         None => Ok(super::stored_sort_key(type_oid, left)?.cmp(&super::stored_sort_key(type_oid, right)?)),
@@ -52,7 +52,7 @@ impl SortOrder {
             descending: name.contains('>'),
             nulls_first: item.nulls_first,
             collator,
-            precedes: (!is_default).then_some((item.sort, type_oid)),
+            using_operator: (!is_default).then_some((item.sort, type_oid)),
             ..SortOrder::ascending(type_oid)
         }
     }
@@ -65,7 +65,7 @@ impl SortOrder {
             has_anonymous_rows: is_anonymous(type_oid),
             encoding: KeyEncoding::of(type_oid),
             collator: None,
-            precedes: None,
+            using_operator: None,
         }
     }
 
@@ -93,7 +93,7 @@ impl SortOrder {
     /// Returns true if the bytes from [`SortOrder::encode`] can be used for sorting. If false, as for ORDER BY … USING
     /// with a non-default order, they can be used only to test equality.
     pub fn is_encodable(&self) -> bool {
-        self.precedes.is_none()
+        self.using_operator.is_none()
     }
 
     /// Appends bytes that compare as the value does. No encoding is a prefix of another, so keys can be concatenated.
@@ -138,12 +138,14 @@ impl SortOrder {
         match (collator, self.encoding) {
             (None, encoding) => encoding.write(value, bytes)?,
             (Some(collator), encoding @ KeyEncoding::Jsonb) => {
-                encoding.write(&collator.keyed(value, TextForm::Jsonb), bytes)?
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Jsonb), bytes)?
             }
             (Some(collator), encoding @ KeyEncoding::BlankPadded) => {
-                encoding.write(&collator.keyed(value, TextForm::Padded), bytes)?
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Padded), bytes)?
             }
-            (Some(collator), encoding) => encoding.write(&collator.keyed(value, TextForm::Plain), bytes)?,
+            (Some(collator), encoding) => {
+                encoding.write(&collator.to_sort_key_value(value, TextComparison::Plain), bytes)?
+            }
         }
         if self.descending {
             bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
@@ -153,7 +155,7 @@ impl SortOrder {
 
     /// Compares two values. Returns `Less` if `left` sorts first.
     pub fn compare(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Ordering> {
-        if let Some((function, operand_type)) = self.precedes.filter(|_| !left.is_null() && !right.is_null()) {
+        if let Some((function, operand_type)) = self.using_operator.filter(|_| !left.is_null() && !right.is_null()) {
             let precedes = Function::new(function, vec![operand_type; 2], oid::BOOL, runtime)?;
             return Ok(precedes.test(right, left, runtime)?.cmp(&precedes.test(left, right, runtime)?));
         }

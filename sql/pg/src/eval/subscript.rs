@@ -9,34 +9,34 @@ use rupg_types::{Array, ArrayDim, NAME_MAX_BYTES, Value, oid};
 use super::{
     compiler::Compiler,
     constructor::as_element,
-    node::{EvalScope, Node, malformed},
+    node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
 use crate::parse::parsed::not_yet;
 
 /// The subscripts of an array access, with one bound per dimension. A bound is `None` where a slice omits it, as in
 /// `a[:3]`.
-struct Bounds<T> {
+struct Subscripts<T> {
     upper: Vec<Option<T>>,
     /// The lower bounds of a slice; `None` for a single element.
     lower: Option<Vec<Option<T>>>,
 }
 
-impl Bounds<Node> {
+impl Subscripts<CompiledExpr> {
     /// Evaluates the subscripts. Returns `None` if one is NULL.
-    fn evaluate(&self, scope: &mut EvalScope<'_>) -> Result<Option<Bounds<i32>>> {
+    fn evaluate(&self, scope: &mut EvalScope<'_>) -> Result<Option<Subscripts<i32>>> {
         let mut has_null = false;
-        let mut bound = |node: &Option<Node>| -> Result<Option<i32>> {
+        let mut bound = |node: &Option<CompiledExpr>| -> Result<Option<i32>> {
             let value = node.as_ref().map(|node| node.value(scope)).transpose()?;
             has_null |= matches!(value, Some(Value::Null));
             Ok(value.and_then(|value| value.as_i64()).map(|number| number as i32))
         };
         let upper = self.upper.iter().map(&mut bound).collect::<Result<_>>()?;
         let lower = self.lower.as_ref().map(|lower| lower.iter().map(&mut bound).collect::<Result<_>>()).transpose()?;
-        Ok((!has_null).then_some(Bounds { upper, lower }))
+        Ok((!has_null).then_some(Subscripts { upper, lower }))
     }
 }
 
-impl Bounds<i32> {
+impl Subscripts<i32> {
     fn fetch(&self, container: &Value) -> Result<Value> {
         match (container, &self.lower) {
             (Value::Null, _) => Ok(Value::Null),
@@ -45,7 +45,7 @@ impl Bounds<i32> {
             (_, Some(_)) => {
                 Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "slices of fixed-length arrays not implemented"))
             }
-            (fixed, None) => Ok(element(&unpack(fixed), &self.upper).unwrap_or(Value::Null)),
+            (fixed, None) => Ok(element(&fixed_length_to_array(fixed), &self.upper).unwrap_or(Value::Null)),
         }
     }
 
@@ -61,7 +61,7 @@ impl Bounds<i32> {
 
     /// Assigns `source` to one element of `container`, a value of a fixed-length type such as `point` (`p[0] = 1`). If
     /// either is NULL, `container` is returned unchanged.
-    fn assign_fixed(&self, container: Value, source: Value) -> Result<Value> {
+    fn assign_fixed_length(&self, container: Value, source: Value) -> Result<Value> {
         let (mut bytes, new) = match (container, source) {
             (container @ Value::Null, _) | (container, Value::Null) => return Ok(container),
             _ if self.lower.is_some() => {
@@ -82,7 +82,7 @@ impl Bounds<i32> {
 
 /// Converts a subscriptable fixed-length value to an array. A `name` becomes an array of `"char"`, a `point` or `line`
 /// an array of doubles, and an `lseg` or `box` an array of two points.
-fn unpack(value: &Value) -> Array<Value> {
+fn fixed_length_to_array(value: &Value) -> Array<Value> {
     let elements: Vec<Value> = match value {
         Value::Text(name) => {
             name.bytes().chain(std::iter::repeat(0)).take(NAME_MAX_BYTES + 1).map(Value::Char).collect()
@@ -134,15 +134,15 @@ fn reads_old_value(source: &Expr) -> bool {
 }
 
 impl Compiler<'_> {
-    pub fn subscript(self, subscript: &Subscript) -> Result<Node> {
-        let compile = |bounds: &Vec<Option<Expr>>| -> Result<Vec<Option<Node>>> {
+    pub fn subscript(self, subscript: &Subscript) -> Result<CompiledExpr> {
+        let compile = |bounds: &Vec<Option<Expr>>| -> Result<Vec<Option<CompiledExpr>>> {
             bounds.iter().map(|bound| bound.as_ref().map(|bound| self.compile(bound)).transpose()).collect()
         };
         let bounds =
-            Bounds { upper: compile(&subscript.upper)?, lower: subscript.lower.as_ref().map(compile).transpose()? };
+            Subscripts { upper: compile(&subscript.upper)?, lower: subscript.lower.as_ref().map(compile).transpose()? };
         let container = self.compile(&subscript.container)?;
         let Some(source) = &subscript.assign else {
-            return Ok(Node::computation(move |scope| {
+            return Ok(CompiledExpr::computation(move |scope| {
                 let computed = container.compute(scope)?;
                 if container.read(&computed, scope)?.is_null() {
                     return Ok(Value::Null);
@@ -157,7 +157,7 @@ impl Compiler<'_> {
             oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
         );
         let (reads_old, source) = (reads_old_value(source), self.compile(source)?);
-        Ok(Node::computation(move |scope| {
+        Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let Some(bounds) = bounds.evaluate(scope)? else {
                 return Err(Error::new(
@@ -168,10 +168,10 @@ impl Compiler<'_> {
             let old = if reads_old { bounds.fetch(&container)? } else { Value::Null };
             let source = scope.with_placeholder(old, |scope| source.value(scope))?;
             match container {
-                _ if is_fixed => bounds.assign_fixed(container, source),
+                _ if is_fixed => bounds.assign_fixed_length(container, source),
                 Value::Null => bounds.assign(Array::empty(), source),
                 Value::Array(array) => bounds.assign(*array, source),
-                _ => Err(malformed("a subscript on a value that is no array")),
+                _ => Err(malformed_expr_error("a subscript on a value that is no array")),
             }
         }))
     }

@@ -6,7 +6,7 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_types::Value;
 
-use super::{Extension, invalid};
+use super::{Extension, invalid_parameter_error};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "btree_gist",
@@ -20,13 +20,15 @@ pub(super) const EXTENSION: Extension = Extension {
 /// Implements `<->`: returns the greater value minus the smaller one.
 fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([left, right], [argument_type, _]) = (arguments, call.args) else {
-        return Err(invalid("a distance needs two values"));
+        return Err(invalid_parameter_error("a distance needs two values"));
     };
     if let (Value::Oid(left), Value::Oid(right)) = (left, right) {
         return Ok(Value::Oid(left.abs_diff(*right)));
     }
     let minus = builtin::operators_named("-").find(|row| row.left == *argument_type && row.right == *argument_type);
-    let minus = minus.and_then(|row| rupg_func::kernel(row.code)).ok_or_else(|| invalid("the type has no distance"))?;
+    let minus = minus
+        .and_then(|row| rupg_func::kernel(row.code))
+        .ok_or_else(|| invalid_parameter_error("the type has no distance"))?;
     match rupg_func::compare(*argument_type, left, *argument_type, right)?.is_lt() {
         true => minus(call, &[right.clone(), left.clone()]),
         false => minus(call, arguments),

@@ -7,9 +7,9 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
-    Extension, array,
+    Extension,
     base_type::{self, BaseType},
-    invalid, number, text,
+    int_argument, invalid_parameter_error, make_array, text_argument,
 };
 use crate::{collation::LetterRules, parse::regex_locale};
 
@@ -31,19 +31,19 @@ pub(super) const EXTENSION: Extension = Extension {
         casts_to: &[],
     }],
     functions: &[
-        ("citext_smaller", |call, arguments| Ok(first_if(call, arguments, String::lt))),
-        ("citext_larger", |call, arguments| Ok(first_if(call, arguments, String::gt))),
+        ("citext_smaller", |call, arguments| Ok(pick_by_comparison(call, arguments, String::lt))),
+        ("citext_larger", |call, arguments| Ok(pick_by_comparison(call, arguments, String::gt))),
         ("citext_strpos", |call, arguments| {
-            let [whole, part] = [0, 1].map(|at| rules_of(call).fold(text(arguments, at)));
+            let [whole, part] = [0, 1].map(|at| rules_of(call).fold(text_argument(arguments, at)));
             Ok(Value::Int4(whole.find(&part).map_or(0, |at| whole[..at].chars().count() as i32 + 1)))
         }),
         ("citext_replace", replace),
         ("citext_split_part", split_part),
         ("citext_translate", translate),
-        ("citext_regexp_match", |call, arguments| regexp("regexp_match", 2, call, arguments)),
-        ("citext_regexp_matches", |call, arguments| regexp("regexp_matches", 2, call, arguments)),
-        ("citext_regexp_replace", |call, arguments| regexp("regexp_replace", 3, call, arguments)),
-        ("citext_regexp_split", |call, arguments| regexp("regexp_split_to_array", 2, call, arguments)),
+        ("citext_regexp_match", |call, arguments| call_regexp("regexp_match", 2, call, arguments)),
+        ("citext_regexp_matches", |call, arguments| call_regexp("regexp_matches", 2, call, arguments)),
+        ("citext_regexp_replace", |call, arguments| call_regexp("regexp_replace", 3, call, arguments)),
+        ("citext_regexp_split", |call, arguments| call_regexp("regexp_split_to_array", 2, call, arguments)),
     ],
     ..Extension::EMPTY
 };
@@ -68,7 +68,7 @@ static TURKIC_TYPE: BaseType = BaseType {
 };
 
 /// Returns the type to install for `base` in a database whose collation has these rules. Only `citext` has variants.
-pub(super) fn variant(base: &'static BaseType, rules: LetterRules) -> &'static BaseType {
+pub(super) fn variant_for_rules(base: &'static BaseType, rules: LetterRules) -> &'static BaseType {
     match rules {
         LetterRules::Ascii if base.is_text => &ASCII_TYPE,
         LetterRules::Turkic if base.is_text => &TURKIC_TYPE,
@@ -76,9 +76,9 @@ pub(super) fn variant(base: &'static BaseType, rules: LetterRules) -> &'static B
     }
 }
 
-/// Returns the rules of the [`variant`] that a function's first argument has.
+/// Returns the rules of the [`variant_for_rules`] that a function's first argument has.
 fn rules_of(call: &Call<'_>) -> LetterRules {
-    match call.args.first().and_then(|argument_type| base_type::within(*argument_type)) {
+    match call.args.first().and_then(|argument_type| base_type::find_through_arrays(*argument_type)) {
         Some((_, base)) if std::ptr::eq(base, &ASCII_TYPE) => LetterRules::Ascii,
         Some((_, base)) if std::ptr::eq(base, &TURKIC_TYPE) => LetterRules::Turkic,
         _ => LetterRules::Unicode,
@@ -87,14 +87,14 @@ fn rules_of(call: &Call<'_>) -> LetterRules {
 
 /// Compares two `citext` arguments in lower case with `holds`. Returns the first argument if that is true, and
 /// otherwise the second.
-fn first_if(call: &Call<'_>, arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
-    let [first, second] = [0, 1].map(|at| text(arguments, at));
+fn pick_by_comparison(call: &Call<'_>, arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
+    let [first, second] = [0, 1].map(|at| text_argument(arguments, at));
     let rules = rules_of(call);
     Value::text(if holds(&rules.fold(first), &rules.fold(second)) { first } else { second })
 }
 
 /// Calls the built-in function `name` with these text arguments. A set result is returned as an array.
-fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
+fn call_builtin(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let types = vec![oid::TEXT; texts.len()];
     let missing = || Error::internal(format!("the function {name} has no body"));
     let row = builtin::procs_named(name).find(|row| row.argtypes == types).ok_or_else(missing)?;
@@ -104,48 +104,56 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let arguments = if is_ascii {
         std::borrow::Cow::Borrowed(&arguments[..])
     } else {
-        regex_locale::arguments(row.oid, &arguments)?
+        regex_locale::expand_arguments(row.oid, &arguments)?
     };
     if regex_locale::takes_pattern(row.oid) {
         crate::parse::back_references::check(&arguments)?;
     }
     match rupg_func::set_kernel(row.oid).filter(|_| row.retset) {
-        Some(rows) => Ok(array(rows(&call, &arguments)?.into_iter().flatten())),
+        Some(rows) => Ok(make_array(rows(&call, &arguments)?.into_iter().flatten())),
         None => rupg_func::kernel(row.oid).ok_or_else(missing)?(&call, &arguments),
     }
 }
 
 /// Calls a regular expression function case-insensitively, unless the argument at `flags_at` has the flag `c`.
-fn regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut flags = text(arguments, flags_at).to_owned();
+fn call_regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut flags = text_argument(arguments, flags_at).to_owned();
     if !flags.contains('c') {
         flags.push('i');
     }
-    let texts: Vec<&str> = (0..flags_at).map(|at| text(arguments, at)).chain([flags.as_str()]).collect();
-    built_in(name, call, &texts)
+    let texts: Vec<&str> = (0..flags_at).map(|at| text_argument(arguments, at)).chain([flags.as_str()]).collect();
+    call_builtin(name, call, &texts)
 }
 
 /// A regular expression that matches exactly this text.
-fn literal(text: &str) -> String {
+fn escape_regex(text: &str) -> String {
     format!("***={text}")
 }
 
 fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    built_in("regexp_replace", call, &[text(arguments, 0), &literal(text(arguments, 1)), text(arguments, 2), "gi"])
+    call_builtin(
+        "regexp_replace",
+        call,
+        &[text_argument(arguments, 0), &escape_regex(text_argument(arguments, 1)), text_argument(arguments, 2), "gi"],
+    )
 }
 
 /// `split_part` for `citext`. Unlike the `text` version, it returns NULL for a missing part.
 fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let parts = built_in("regexp_split_to_array", call, &[text(arguments, 0), &literal(text(arguments, 1)), "i"])?;
-    let Value::Array(parts) = parts else { return Err(invalid("the text has no parts")) };
-    let at = usize::try_from(number(arguments, 2).saturating_sub(1)).ok();
+    let parts = call_builtin(
+        "regexp_split_to_array",
+        call,
+        &[text_argument(arguments, 0), &escape_regex(text_argument(arguments, 1)), "i"],
+    )?;
+    let Value::Array(parts) = parts else { return Err(invalid_parameter_error("the text has no parts")) };
+    let at = usize::try_from(int_argument(arguments, 2).saturating_sub(1)).ok();
     Ok(at.and_then(|at| parts.values.into_iter().nth(at)).flatten().unwrap_or(Value::Null))
 }
 
 /// `translate` for `citext`: translates the lower-case forms of the letters, then the upper-case forms.
 fn translate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [whole, from, to] = [0, 1, 2].map(|at| text(arguments, at));
-    let half = built_in("translate", call, &[whole, &rules_of(call).fold(from), to])?;
+    let [whole, from, to] = [0, 1, 2].map(|at| text_argument(arguments, at));
+    let half = call_builtin("translate", call, &[whole, &rules_of(call).fold(from), to])?;
     let upper: String = from.chars().map(|letter| rules_of(call).upper(letter)).collect();
-    built_in("translate", call, &[half.as_str().unwrap_or_default(), &upper, to])
+    call_builtin("translate", call, &[half.as_str().unwrap_or_default(), &upper, to])
 }

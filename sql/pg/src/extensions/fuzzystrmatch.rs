@@ -3,7 +3,7 @@
 use rupg_common::Result;
 use rupg_types::Value;
 
-use super::{Extension, invalid, number, text};
+use super::{Extension, int_argument, invalid_parameter_error, text_argument};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "fuzzystrmatch",
@@ -11,15 +11,15 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "determine similarities and distance between strings",
     script: include_str!("fuzzystrmatch.sql"),
     functions: &[
-        ("levenshtein", |_, arguments| distance(arguments, [1; 3], None)),
-        ("levenshtein_with_costs", |_, arguments| distance(arguments, costs(arguments), None)),
-        ("levenshtein_less_equal", |_, arguments| distance(arguments, [1; 3], Some(number(arguments, 2)))),
+        ("levenshtein", |_, arguments| levenshtein(arguments, [1; 3], None)),
+        ("levenshtein_with_costs", |_, arguments| levenshtein(arguments, edit_costs(arguments), None)),
+        ("levenshtein_less_equal", |_, arguments| levenshtein(arguments, [1; 3], Some(int_argument(arguments, 2)))),
         ("levenshtein_less_equal_with_costs", |_, arguments| {
-            distance(arguments, costs(arguments), Some(number(arguments, 5)))
+            levenshtein(arguments, edit_costs(arguments), Some(int_argument(arguments, 5)))
         }),
-        ("soundex", |_, arguments| Ok(Value::Text(soundex(text(arguments, 0))))),
+        ("soundex", |_, arguments| Ok(Value::Text(soundex(text_argument(arguments, 0))))),
         ("difference", |_, arguments| {
-            let [one, other] = [0, 1].map(|at| soundex(text(arguments, at)));
+            let [one, other] = [0, 1].map(|at| soundex(text_argument(arguments, at)));
             let alike = one.bytes().zip(other.bytes()).filter(|(one, other)| one == other).count();
             Ok(Value::Int4(if one.is_empty() && other.is_empty() { CODE as i32 } else { alike as i32 }))
         }),
@@ -35,16 +35,16 @@ const CODE: usize = 4;
 const DIGITS: &[u8; 26] = b"01230120022455012623010202";
 
 /// Returns the costs of an insertion, a deletion and a substitution.
-fn costs(arguments: &[Value]) -> [i32; 3] {
-    [2, 3, 4].map(|at| number(arguments, at))
+fn edit_costs(arguments: &[Value]) -> [i32; 3] {
+    [2, 3, 4].map(|at| int_argument(arguments, at))
 }
 
 /// Returns the Levenshtein distance. A distance above `most` is reported as `most + 1`.
-fn distance(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3], most: Option<i32>) -> Result<Value> {
-    let [from, to] = [0, 1].map(|at| text(arguments, at).chars().collect::<Vec<char>>());
+fn levenshtein(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3], most: Option<i32>) -> Result<Value> {
+    let [from, to] = [0, 1].map(|at| text_argument(arguments, at).chars().collect::<Vec<char>>());
     if from.len().max(to.len()) > MAX_CHARACTERS {
         let message = format!("levenshtein argument exceeds maximum length of {MAX_CHARACTERS} characters");
-        return Err(invalid(message));
+        return Err(invalid_parameter_error(message));
     }
     // The cost of turning the current prefix of `from` into each prefix of `to`.
     let mut row: Vec<i32> = (0..=to.len() as i32).map(|count| count.saturating_mul(insertion)).collect();
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn words_are_as_far_apart_as_in_postgresql() {
         let distance_of = |from: &str, to: &str, costs, most| {
-            distance(&[Value::text(from), Value::text(to)], costs, most).unwrap().as_i64().unwrap()
+            levenshtein(&[Value::text(from), Value::text(to)], costs, most).unwrap().as_i64().unwrap()
         };
         assert_eq!(distance_of("GUMBO", "GAMBOL", [1; 3], None), 2);
         assert_eq!(distance_of("GUMBO", "GAMBOL", [2, 1, 1], None), 3);

@@ -8,9 +8,9 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, Record, Recv, Value, oid};
 
 use super::{
-    Extension, array,
+    Extension,
     base_type::{BaseType, forms},
-    object_names, text,
+    make_array, object_names, text_argument,
 };
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -21,7 +21,7 @@ pub(super) const EXTENSION: Extension = Extension {
     types: &[BaseType {
         name: "hstore",
         is_text: false,
-        input: |text| Ok(Pairs::parse(text)?.output()),
+        input: |text| Ok(Hstore::parse(text)?.output()),
         receive,
         send,
         sort_key,
@@ -29,46 +29,65 @@ pub(super) const EXTENSION: Extension = Extension {
         modifier: None,
         casts_from: &[(oid::TEXT_ARRAY, |value| from_array(std::slice::from_ref(value)))],
         casts_to: &[
-            (oid::JSON, |value| json(std::slice::from_ref(value), oid::JSON, false)),
-            (oid::JSONB, |value| json(std::slice::from_ref(value), oid::JSONB, false)),
+            (oid::JSON, |value| to_json(std::slice::from_ref(value), oid::JSON, false)),
+            (oid::JSONB, |value| to_json(std::slice::from_ref(value), oid::JSONB, false)),
         ],
     }],
     functions: &[
-        ("hstore_fetch", |_, given| Ok(nullable(pairs(given, 0)?.get(text(given, 1)).flatten()))),
+        ("hstore_fetch", |_, given| {
+            Ok(text_or_null(hstore_argument(given, 0)?.get(text_argument(given, 1)).flatten()))
+        }),
         ("hstore_fetch_many", fetch_many),
-        ("hstore_exists", |_, given| Ok(Value::Bool(pairs(given, 0)?.get(text(given, 1)).is_some()))),
-        ("hstore_defined", |_, given| Ok(Value::Bool(pairs(given, 0)?.get(text(given, 1)).flatten().is_some()))),
-        ("hstore_exists_any", |_, given| Ok(Value::Bool(presence(given)?.contains(&true)))),
-        ("hstore_exists_all", |_, given| Ok(Value::Bool(!presence(given)?.contains(&false)))),
-        ("hstore_slice", |_, given| filter_pairs(given, |key, _| texts(given, 1).any(|named| named == Some(key)))),
-        ("hstore_delete", |_, given| filter_pairs(given, |key, _| key != text(given, 1))),
+        ("hstore_exists", |_, given| {
+            Ok(Value::Bool(hstore_argument(given, 0)?.get(text_argument(given, 1)).is_some()))
+        }),
+        ("hstore_defined", |_, given| {
+            Ok(Value::Bool(hstore_argument(given, 0)?.get(text_argument(given, 1)).flatten().is_some()))
+        }),
+        ("hstore_exists_any", |_, given| Ok(Value::Bool(keys_present(given)?.contains(&true)))),
+        ("hstore_exists_all", |_, given| Ok(Value::Bool(!keys_present(given)?.contains(&false)))),
+        ("hstore_slice", |_, given| {
+            filter_pairs(given, |key, _| text_array_argument(given, 1).any(|named| named == Some(key)))
+        }),
+        ("hstore_delete", |_, given| filter_pairs(given, |key, _| key != text_argument(given, 1))),
         ("hstore_delete_keys", |_, given| {
-            filter_pairs(given, |key, _| texts(given, 1).all(|named| named != Some(key)))
+            filter_pairs(given, |key, _| text_array_argument(given, 1).all(|named| named != Some(key)))
         }),
         ("hstore_delete_pairs", |_, given| {
-            let gone = pairs(given, 1)?;
+            let gone = hstore_argument(given, 1)?;
             filter_pairs(given, |key, value| gone.get(key) != Some(value))
         }),
-        ("hstore_concat", |_, given| Ok(Pairs::of(pairs(given, 1)?.iter().chain(pairs(given, 0)?.iter())).value())),
-        ("hstore_contains", |_, given| Ok(Value::Bool(pairs(given, 0)?.contains(&pairs(given, 1)?)))),
-        ("hstore_contained", |_, given| Ok(Value::Bool(pairs(given, 1)?.contains(&pairs(given, 0)?)))),
+        ("hstore_concat", |_, given| {
+            Ok(Hstore::from_pairs(hstore_argument(given, 1)?.iter().chain(hstore_argument(given, 0)?.iter()))
+                .to_value())
+        }),
+        ("hstore_contains", |_, given| {
+            Ok(Value::Bool(hstore_argument(given, 0)?.contains(&hstore_argument(given, 1)?)))
+        }),
+        ("hstore_contained", |_, given| {
+            Ok(Value::Bool(hstore_argument(given, 1)?.contains(&hstore_argument(given, 0)?)))
+        }),
         ("hstore_from_text", |_, given| {
             let [key, value] = [0, 1].map(|at| given.get(at).and_then(Value::as_str));
-            Ok(key.map_or(Value::Null, |key| Pairs::of([(key, value)]).value()))
+            Ok(key.map_or(Value::Null, |key| Hstore::from_pairs([(key, value)]).to_value()))
         }),
         ("hstore_from_array", |_, given| from_array(given)),
         ("hstore_from_arrays", from_arrays),
         ("hstore_from_record", from_record),
         ("hstore_populate_record", populate_record),
-        ("hstore_json", |call, given| json(given, call.ret, false)),
-        ("hstore_json_loose", |call, given| json(given, call.ret, true)),
-        ("hstore_to_array", |_, given| flattened(given, false)),
-        ("hstore_to_matrix", |_, given| flattened(given, true)),
-        ("hstore_keys", |_, given| Ok(array(pairs(given, 0)?.iter().map(|(key, _)| Value::text(key))))),
-        ("hstore_values", |_, given| Ok(array(pairs(given, 0)?.iter().map(|(_, value)| nullable(value))))),
+        ("hstore_json", |call, given| to_json(given, call.ret, false)),
+        ("hstore_json_loose", |call, given| to_json(given, call.ret, true)),
+        ("hstore_to_array", |_, given| to_array_or_matrix(given, false)),
+        ("hstore_to_matrix", |_, given| to_array_or_matrix(given, true)),
+        ("hstore_keys", |_, given| Ok(make_array(hstore_argument(given, 0)?.iter().map(|(key, _)| Value::text(key))))),
+        ("hstore_values", |_, given| {
+            Ok(make_array(hstore_argument(given, 0)?.iter().map(|(_, value)| text_or_null(value))))
+        }),
         ("hstore_each", |_, given| {
             let row = |values| Value::Record(Box::new(Record::new(vec![oid::TEXT; 2], values)));
-            Ok(array(pairs(given, 0)?.iter().map(|(key, value)| row(vec![Value::text(key), nullable(value)]))))
+            Ok(make_array(
+                hstore_argument(given, 0)?.iter().map(|(key, value)| row(vec![Value::text(key), text_or_null(value)])),
+            ))
         }),
     ],
     ..Extension::EMPTY
@@ -76,11 +95,11 @@ pub(super) const EXTENSION: Extension = Extension {
 
 /// The pairs in PostgreSQL's order: by the length of the key, then by its bytes.
 #[derive(Default)]
-struct Pairs(BTreeMap<(usize, String), Option<String>>);
+struct Hstore(BTreeMap<(usize, String), Option<String>>);
 
-impl Pairs {
-    fn of<'a>(all: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Self {
-        let mut pairs = Pairs::default();
+impl Hstore {
+    fn from_pairs<'a>(all: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Self {
+        let mut pairs = Hstore::default();
         all.into_iter().for_each(|(key, value)| pairs.add(key.to_owned(), value.map(str::to_owned)));
         pairs
     }
@@ -98,7 +117,7 @@ impl Pairs {
         self.0.get(&(key.len(), key.to_owned())).map(Option::as_deref)
     }
 
-    fn contains(&self, other: &Pairs) -> bool {
+    fn contains(&self, other: &Hstore) -> bool {
         other.iter().all(|(key, value)| self.get(key) == Some(value))
     }
 
@@ -110,38 +129,42 @@ impl Pairs {
         self.iter().map(pair).collect::<Vec<_>>().join(", ")
     }
 
-    fn value(&self) -> Value {
+    fn to_value(&self) -> Value {
         Value::Text(self.output())
     }
 
     /// Parses `key => value, …`. Fails with 42601 for a syntax error.
     fn parse(text: &str) -> Result<Self> {
-        let (mut reader, mut pairs) = (Reader { rest: text.chars().peekable(), length: text.len() }, Pairs::default());
+        let (mut reader, mut pairs) =
+            (HstoreParser { rest: text.chars().peekable(), length: text.len() }, Hstore::default());
         while let Some(first) = reader.skip_blanks() {
             if first == '=' {
-                return Err(reader.unexpected());
+                return Err(reader.syntax_error());
             }
-            let key = reader.word('=')?;
+            let key = reader.read_key_or_value('=')?;
             reader.skip_blanks();
-            reader.take('=')?;
-            reader.take('>')?;
+            reader.expect('=')?;
+            reader.expect('>')?;
             let is_quoted = reader.skip_blanks() == Some('"');
-            pairs.add(key, Some(reader.word(',')?).filter(|value| is_quoted || !value.eq_ignore_ascii_case("null")));
+            pairs.add(
+                key,
+                Some(reader.read_key_or_value(',')?).filter(|value| is_quoted || !value.eq_ignore_ascii_case("null")),
+            );
             if reader.skip_blanks().is_some() {
-                reader.take(',')?;
+                reader.expect(',')?;
             }
         }
         Ok(pairs)
     }
 }
 
-struct Reader<'a> {
+struct HstoreParser<'a> {
     rest: Peekable<Chars<'a>>,
     /// The length of the whole input, in bytes.
     length: usize,
 }
 
-impl Reader<'_> {
+impl HstoreParser<'_> {
     /// Skips whitespace and peeks at the next character.
     fn skip_blanks(&mut self) -> Option<char> {
         while self.rest.next_if(char::is_ascii_whitespace).is_some() {}
@@ -150,18 +173,18 @@ impl Reader<'_> {
 
     /// Builds a syntax error. PostgreSQL 15 uses XX000 here, but FlareDB reserves that for its own bugs, and uses 42601
     /// like PostgreSQL 16.
-    fn unexpected(&mut self) -> Error {
+    fn syntax_error(&mut self) -> Error {
         let at = self.length - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let near = self.rest.peek().map(|next| format!("Syntax error near \"{next}\" at position {at}"));
         Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "Unexpected end of string".to_owned()))
     }
 
-    fn take(&mut self, expected: char) -> Result<()> {
-        self.rest.next_if_eq(&expected).map(drop).ok_or_else(|| self.unexpected())
+    fn expect(&mut self, expected: char) -> Result<()> {
+        self.rest.next_if_eq(&expected).map(drop).ok_or_else(|| self.syntax_error())
     }
 
     /// Reads a key or a value. It is either double-quoted, or ends before whitespace or the character `end`.
-    fn word(&mut self, end: char) -> Result<String> {
+    fn read_key_or_value(&mut self, end: char) -> Result<String> {
         let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
         loop {
             let ends = self.rest.peek().is_none_or(|next| *next == end || next.is_ascii_whitespace());
@@ -173,31 +196,31 @@ impl Reader<'_> {
                 Some('\\') => self.rest.next(),
                 other => other,
             };
-            word.push(letter.ok_or_else(|| self.unexpected())?);
+            word.push(letter.ok_or_else(|| self.syntax_error())?);
         }
     }
 }
 
-fn null_key() -> Error {
+fn null_key_error() -> Error {
     Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key")
 }
 
 /// Decodes the binary format: the number of pairs, then each key and value prefixed with its length. NULL has the
 /// length -1.
 fn receive(bytes: &mut Recv<'_>) -> Result<String> {
-    let (count, mut pairs) = (bytes.u32()?, Pairs::default());
+    let (count, mut pairs) = (bytes.u32()?, Hstore::default());
     let mut next = || -> Result<Option<String>> {
         let Ok(length) = usize::try_from(bytes.i32()?) else { return Ok(None) };
         Ok(Some(Recv::new(bytes.bytes(length)?).text()?.to_owned()))
     };
     for _ in 0..count {
-        pairs.add(next()?.ok_or_else(null_key)?, next()?);
+        pairs.add(next()?.ok_or_else(null_key_error)?, next()?);
     }
     Ok(pairs.output())
 }
 
 fn send(text: &str) -> Result<Vec<u8>> {
-    let pairs = Pairs::parse(text)?;
+    let pairs = Hstore::parse(text)?;
     let mut out = (pairs.0.len() as u32).to_be_bytes().to_vec();
     for part in pairs.iter().flat_map(|(key, value)| [Some(key), value]) {
         out.extend(part.map_or(-1, |part| part.len() as i32).to_be_bytes());
@@ -209,18 +232,18 @@ fn send(text: &str) -> Result<Vec<u8>> {
 /// Returns a text that sorts as PostgreSQL sorts the hstore: by all keys and values concatenated, then by the number of
 /// pairs, then by the length of each key and value.
 fn sort_key(text: &str) -> Result<String> {
-    let pairs = Pairs::parse(text)?;
+    let pairs = Hstore::parse(text)?;
     let parts = || pairs.iter().flat_map(|(key, value)| [Some(key), value]);
     let mut key = format!("{}\0{:08x}", parts().flatten().collect::<String>(), pairs.0.len());
     key.extend(parts().map(|part| format!("{:08x}{}", part.map_or(0, str::len), u8::from(part.is_none()))));
     Ok(key)
 }
 
-fn pairs(arguments: &[Value], at: usize) -> Result<Pairs> {
-    Pairs::parse(text(arguments, at))
+fn hstore_argument(arguments: &[Value], at: usize) -> Result<Hstore> {
+    Hstore::parse(text_argument(arguments, at))
 }
 
-fn nullable(text: Option<&str>) -> Value {
+fn text_or_null(text: Option<&str>) -> Value {
     text.map_or(Value::Null, Value::text)
 }
 
@@ -229,29 +252,31 @@ fn array_at(arguments: &[Value], at: usize) -> Option<&Array<Value>> {
 }
 
 /// The elements of an argument of type `text[]`.
-fn texts(arguments: &[Value], at: usize) -> impl Iterator<Item = Option<&str>> {
+fn text_array_argument(arguments: &[Value], at: usize) -> impl Iterator<Item = Option<&str>> {
     array_at(arguments, at).into_iter().flat_map(|array| &array.values).map(|value| value.as_ref()?.as_str())
 }
 
 /// Takes an hstore and an array of keys as `arguments`, and returns for each key whether the hstore contains it.
-fn presence(arguments: &[Value]) -> Result<Vec<bool>> {
-    let pairs = pairs(arguments, 0)?;
-    Ok(texts(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())
+fn keys_present(arguments: &[Value]) -> Result<Vec<bool>> {
+    let pairs = hstore_argument(arguments, 0)?;
+    Ok(text_array_argument(arguments, 1).flatten().map(|key| pairs.get(key).is_some()).collect())
 }
 
 fn filter_pairs(arguments: &[Value], keep: impl Fn(&str, Option<&str>) -> bool) -> Result<Value> {
-    Ok(Pairs::of(pairs(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value))).value())
+    Ok(Hstore::from_pairs(hstore_argument(arguments, 0)?.iter().filter(|(key, value)| keep(key, *value))).to_value())
 }
 
 fn fetch_many(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let pairs = pairs(arguments, 0)?;
+    let pairs = hstore_argument(arguments, 0)?;
     let dims = array_at(arguments, 1).map(|keys| keys.dims.clone()).unwrap_or_default();
-    let values = texts(arguments, 1).map(|key| pairs.get(key?)?.map(Value::text)).collect();
+    let values = text_array_argument(arguments, 1).map(|key| pairs.get(key?)?.map(Value::text)).collect();
     Ok(Value::Array(Box::new(Array { dims, values })))
 }
 
-fn flattened(arguments: &[Value], in_rows: bool) -> Result<Value> {
-    let mut all = array(pairs(arguments, 0)?.iter().flat_map(|(key, value)| [Value::text(key), nullable(value)]));
+fn to_array_or_matrix(arguments: &[Value], in_rows: bool) -> Result<Value> {
+    let mut all = make_array(
+        hstore_argument(arguments, 0)?.iter().flat_map(|(key, value)| [Value::text(key), text_or_null(value)]),
+    );
     if let (true, Value::Array(array)) = (in_rows, &mut all)
         && let [only] = array.dims[..]
     {
@@ -260,21 +285,23 @@ fn flattened(arguments: &[Value], in_rows: bool) -> Result<Value> {
     Ok(all)
 }
 
-fn bad_shape(message: &str) -> Result<Value> {
+fn array_shape_error(message: &str) -> Result<Value> {
     Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message))
 }
 
-fn zipped<'a>(all: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>) -> Result<Value> {
-    let all = all.map(|(key, value)| Ok((key.ok_or_else(null_key)?, value)));
-    Ok(Pairs::of(all.collect::<Result<Vec<_>>>()?).value())
+fn pairs_to_value<'a>(all: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>) -> Result<Value> {
+    let all = all.map(|(key, value)| Ok((key.ok_or_else(null_key_error)?, value)));
+    Ok(Hstore::from_pairs(all.collect::<Result<Vec<_>>>()?).to_value())
 }
 
 fn from_array(arguments: &[Value]) -> Result<Value> {
     match array_at(arguments, 0).map_or(&[][..], |array| &array.dims) {
-        [only] if only.len % 2 != 0 => bad_shape("array must have even number of elements"),
-        [_, columns] if columns.len != 2 => bad_shape("array must have two columns"),
-        [_, _, _, ..] => bad_shape("wrong number of array subscripts"),
-        _ => zipped(texts(arguments, 0).step_by(2).zip(texts(arguments, 0).skip(1).step_by(2))),
+        [only] if only.len % 2 != 0 => array_shape_error("array must have even number of elements"),
+        [_, columns] if columns.len != 2 => array_shape_error("array must have two columns"),
+        [_, _, _, ..] => array_shape_error("wrong number of array subscripts"),
+        _ => pairs_to_value(
+            text_array_argument(arguments, 0).step_by(2).zip(text_array_argument(arguments, 0).skip(1).step_by(2)),
+        ),
     }
 }
 
@@ -282,16 +309,18 @@ fn from_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let Some(keys) = array_at(arguments, 0) else { return Ok(Value::Null) };
     let values = array_at(arguments, 1).unwrap_or(keys);
     if keys.dims.len().max(values.dims.len()) > 1 {
-        return bad_shape("wrong number of array subscripts");
+        return array_shape_error("wrong number of array subscripts");
     }
     if keys.dims != values.dims {
-        return bad_shape("arrays must have same bounds");
+        return array_shape_error("arrays must have same bounds");
     }
-    zipped(texts(arguments, 0).zip(texts(arguments, 1).chain(std::iter::repeat(None))))
+    pairs_to_value(
+        text_array_argument(arguments, 0).zip(text_array_argument(arguments, 1).chain(std::iter::repeat(None))),
+    )
 }
 
 /// Converts an hstore to JSON. With `loose`, `t` and `f` become booleans, and valid JSON numbers become numbers.
-fn json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
+fn to_json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
     let quoted = |text: &str| {
         let mut out = String::new();
         rupg_types::json_escape(text, &mut out);
@@ -309,13 +338,13 @@ fn json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> {
         };
         format!("{}: {value}", quoted(key))
     };
-    let object = format!("{{{}}}", pairs(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
+    let object = format!("{{{}}}", hstore_argument(arguments, 0)?.iter().map(pair).collect::<Vec<_>>().join(", "));
     Ok(Value::Text(if result_type == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
 }
 
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
 /// Fails with 42804 for a non-row.
-fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
+fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
     let type_row =
         call.args.first().and_then(|argument_type| builtin::type_by_oid(rupg_func::base_type(*argument_type)));
     let relation = type_row.and_then(|type_row| call.session.catalog()?.relation(type_row.relid));
@@ -335,18 +364,18 @@ fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32
 }
 
 fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ((record, fields), mut pairs) = (row(call, arguments)?, Pairs::default());
+    let ((record, fields), mut pairs) = (record_argument(call, arguments)?, Hstore::default());
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let (mut out, value) = (Vec::new(), object_names::printable(*field_type, value, call.session));
+        let (mut out, value) = (Vec::new(), object_names::to_printable(*field_type, value, call.session));
         let output =
             (!value.is_null()).then(|| rupg_func::output(*field_type, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
-    Ok(pairs.value())
+    Ok(pairs.to_value())
 }
 
 fn populate_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ((mut record, fields), pairs) = (row(call, arguments)?, pairs(arguments, 1)?);
+    let ((mut record, fields), pairs) = (record_argument(call, arguments)?, hstore_argument(arguments, 1)?);
     if arguments.iter().all(Value::is_null) {
         return Ok(Value::Null);
     }

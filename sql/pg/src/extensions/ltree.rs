@@ -10,7 +10,7 @@ use rupg_func::Call;
 use rupg_types::{Recv, Value};
 
 use self::{lquery::PathPattern, ltxtquery::TextQuery, word::MAX_LEVELS};
-use super::{Extension, base_type::BaseType, invalid, number, text};
+use super::{Extension, base_type::BaseType, int_argument, invalid_parameter_error, text_argument};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "ltree",
@@ -18,9 +18,9 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "data type for hierarchical tree-like structures",
     script: include_str!("ltree.sql"),
     types: &[
-        base_type("ltree", input, |bytes| input(received(bytes)?)),
-        base_type("lquery", lquery::input, |bytes| lquery::input(received(bytes)?)),
-        base_type("ltxtquery", ltxtquery::input, |bytes| ltxtquery::input(received(bytes)?)),
+        base_type("ltree", input, |bytes| input(receive_text(bytes)?)),
+        base_type("lquery", lquery::input, |bytes| lquery::input(receive_text(bytes)?)),
+        base_type("ltxtquery", ltxtquery::input, |bytes| ltxtquery::input(receive_text(bytes)?)),
     ],
     functions: &[
         ("ltree_cmp", |_, arguments| Ok(Value::Int4(compare(arguments)))),
@@ -30,26 +30,30 @@ pub(super) const EXTENSION: Extension = Extension {
         ("ltree_le", |_, arguments| Ok(Value::Bool(compare(arguments) <= 0))),
         ("ltree_gt", |_, arguments| Ok(Value::Bool(compare(arguments) > 0))),
         ("ltree_ge", |_, arguments| Ok(Value::Bool(compare(arguments) >= 0))),
-        ("ltree_nlevel", |_, arguments| Ok(Value::Int4(labels(text(arguments, 0)).len() as i32))),
+        ("ltree_nlevel", |_, arguments| Ok(Value::Int4(labels(text_argument(arguments, 0)).len() as i32))),
         ("ltree_subltree", |_, arguments| {
-            slice(&labels(text(arguments, 0)), number(arguments, 1).into(), number(arguments, 2).into())
+            slice(
+                &labels(text_argument(arguments, 0)),
+                int_argument(arguments, 1).into(),
+                int_argument(arguments, 2).into(),
+            )
         }),
         ("ltree_subpath", subpath),
         ("ltree_index", index),
         ("ltree_lca", common_ancestor),
         ("ltree_concat", concatenate),
-        ("ltree_isparent", |_, arguments| test(arguments, 0, Condition::IsAncestor)),
-        ("ltree_risparent", |_, arguments| test(arguments, 0, Condition::IsDescendant)),
-        ("ltree_r_isparent", |_, arguments| test(arguments, 1, Condition::IsAncestor)),
-        ("ltree_r_risparent", |_, arguments| test(arguments, 1, Condition::IsDescendant)),
-        ("ltq_regex", |_, arguments| test(arguments, 0, Condition::MatchesPattern)),
-        ("ltq_rregex", |_, arguments| test(arguments, 1, Condition::MatchesPattern)),
-        ("ltxtq_exec", |_, arguments| test(arguments, 0, Condition::MatchesText)),
-        ("ltxtq_rexec", |_, arguments| test(arguments, 1, Condition::MatchesText)),
-        ("ltree_first_ancestor", |_, arguments| first(arguments, 0, Condition::IsAncestor)),
-        ("ltree_first_descendant", |_, arguments| first(arguments, 0, Condition::IsDescendant)),
-        ("ltq_first", |_, arguments| first(arguments, 0, Condition::MatchesPattern)),
-        ("ltxtq_first", |_, arguments| first(arguments, 0, Condition::MatchesText)),
+        ("ltree_isparent", |_, arguments| any_match(arguments, 0, PathPredicate::IsAncestor)),
+        ("ltree_risparent", |_, arguments| any_match(arguments, 0, PathPredicate::IsDescendant)),
+        ("ltree_r_isparent", |_, arguments| any_match(arguments, 1, PathPredicate::IsAncestor)),
+        ("ltree_r_risparent", |_, arguments| any_match(arguments, 1, PathPredicate::IsDescendant)),
+        ("ltq_regex", |_, arguments| any_match(arguments, 0, PathPredicate::MatchesPattern)),
+        ("ltq_rregex", |_, arguments| any_match(arguments, 1, PathPredicate::MatchesPattern)),
+        ("ltxtq_exec", |_, arguments| any_match(arguments, 0, PathPredicate::MatchesText)),
+        ("ltxtq_rexec", |_, arguments| any_match(arguments, 1, PathPredicate::MatchesText)),
+        ("ltree_first_ancestor", |_, arguments| first_match(arguments, 0, PathPredicate::IsAncestor)),
+        ("ltree_first_descendant", |_, arguments| first_match(arguments, 0, PathPredicate::IsDescendant)),
+        ("ltq_first", |_, arguments| first_match(arguments, 0, PathPredicate::MatchesPattern)),
+        ("ltxtq_first", |_, arguments| first_match(arguments, 0, PathPredicate::MatchesText)),
     ],
     ..Extension::EMPTY
 };
@@ -78,7 +82,7 @@ const fn base_type(
     }
 }
 
-fn received<'a>(bytes: &mut Recv<'a>) -> Result<&'a str> {
+fn receive_text<'a>(bytes: &mut Recv<'a>) -> Result<&'a str> {
     match bytes.byte()? {
         FORMAT_VERSION => Ok(bytes.text()?),
         other => Err(Error::internal(format!("unsupported ltree version number {other}"))),
@@ -86,7 +90,7 @@ fn received<'a>(bytes: &mut Recv<'a>) -> Result<&'a str> {
 }
 
 /// Returns the labels with which each path that matches an `lquery` begins.
-pub(crate) fn fixed_labels(pattern: &str) -> Vec<&str> {
+pub(crate) fn prefix_labels(pattern: &str) -> Vec<&str> {
     pattern.split('.').take_while(|item| item.chars().all(word::is_label_letter)).collect()
 }
 
@@ -111,14 +115,14 @@ fn input(path: &str) -> Result<String> {
         if level > 0 {
             scanner.expect('.')?;
         }
-        scanner.label()?;
+        scanner.read_label()?;
     }
     scanner.finish().map(|()| path.to_owned())
 }
 
 /// Compares two paths. As in PostgreSQL, the magnitude grows with the number of labels that follow the difference.
 fn compare(arguments: &[Value]) -> i32 {
-    let (left, right) = (labels(text(arguments, 0)), labels(text(arguments, 1)));
+    let (left, right) = (labels(text_argument(arguments, 0)), labels(text_argument(arguments, 1)));
     let common = left.iter().zip(&right).take_while(|(one, other)| one == other).count();
     let difference = match left.get(common).zip(right.get(common)) {
         Some((one, other)) if one.starts_with(*other) || other.starts_with(*one) => {
@@ -134,17 +138,17 @@ fn compare(arguments: &[Value]) -> i32 {
 fn slice(labels: &[&str], start: i64, end: i64) -> Result<Value> {
     let count = labels.len() as i64;
     if !(0..count).contains(&start) || end < start {
-        return Err(invalid("invalid positions"));
+        return Err(invalid_parameter_error("invalid positions"));
     }
     Ok(Value::Text(labels[start as usize..end.min(count) as usize].join(".")))
 }
 
 fn subpath(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let labels = labels(text(arguments, 0));
+    let labels = labels(text_argument(arguments, 0));
     let count = labels.len() as i64;
     let from_end = |offset: i64| if offset < 0 { count + offset } else { offset };
     // PostgreSQL 15 lets a negative offset wrap around the path a second time.
-    let start = from_end(from_end(number(arguments, 1).into()));
+    let start = from_end(from_end(int_argument(arguments, 1).into()));
     match arguments.get(2).and_then(Value::as_i64) {
         None => slice(&labels, start, count),
         Some(length) if length < 0 => slice(&labels, start, count + length),
@@ -153,7 +157,8 @@ fn subpath(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn index(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (whole, part, offset) = (labels(text(arguments, 0)), labels(text(arguments, 1)), number(arguments, 2));
+    let (whole, part, offset) =
+        (labels(text_argument(arguments, 0)), labels(text_argument(arguments, 1)), int_argument(arguments, 2));
     let distance = offset.unsigned_abs() as usize;
     let start = if offset < 0 { whole.len().saturating_sub(distance) } else { distance };
     let found = (start..whole.len()).find(|at| !part.is_empty() && whole[*at..].starts_with(&part));
@@ -177,7 +182,7 @@ fn common_ancestor(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Implements `||`. Either operand may be a text, so both are validated.
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (left, right) = (input(text(arguments, 0))?, input(text(arguments, 1))?);
+    let (left, right) = (input(text_argument(arguments, 0))?, input(text_argument(arguments, 1))?);
     let all = [labels(&left), labels(&right)].concat();
     check_length(all.len(), "levels").map(|()| Value::Text(all.join(".")))
 }
@@ -194,7 +199,7 @@ fn elements(value: &Value) -> Result<Vec<&str>> {
 
 /// What an operator asks of a path with respect to its other operand.
 #[derive(Clone, Copy)]
-enum Condition {
+enum PathPredicate {
     IsAncestor,
     IsDescendant,
     MatchesPattern,
@@ -203,18 +208,18 @@ enum Condition {
 
 /// Returns the first path of the argument at `paths_at` that meets the condition, or NULL. Either argument may be an
 /// array.
-fn first(arguments: &[Value], paths_at: usize, condition: Condition) -> Result<Value> {
+fn first_match(arguments: &[Value], paths_at: usize, condition: PathPredicate) -> Result<Value> {
     let operand = |at: usize| arguments.get(at).map_or(Ok(Vec::new()), elements);
     let paths = operand(paths_at)?;
     for other in operand(1 - paths_at)? {
         let find = |holds: &dyn Fn(&[&str]) -> bool| paths.iter().copied().find(|path| holds(&labels(path)));
         let found = match condition {
-            Condition::IsAncestor => find(&|path| labels(other).starts_with(path)),
-            Condition::IsDescendant => find(&|path| path.starts_with(&labels(other))),
-            Condition::MatchesPattern => {
+            PathPredicate::IsAncestor => find(&|path| labels(other).starts_with(path)),
+            PathPredicate::IsDescendant => find(&|path| path.starts_with(&labels(other))),
+            PathPredicate::MatchesPattern => {
                 PathPattern::parse(other).map(|pattern| find(&|path| pattern.matches(path)))?
             }
-            Condition::MatchesText => TextQuery::parse(other).map(|query| find(&|path| query.matches(path)))?,
+            PathPredicate::MatchesText => TextQuery::parse(other).map(|query| find(&|path| query.matches(path)))?,
         };
         if let Some(path) = found {
             return Ok(Value::text(path));
@@ -223,6 +228,6 @@ fn first(arguments: &[Value], paths_at: usize, condition: Condition) -> Result<V
     Ok(Value::Null)
 }
 
-fn test(arguments: &[Value], paths_at: usize, condition: Condition) -> Result<Value> {
-    first(arguments, paths_at, condition).map(|found| Value::Bool(!found.is_null()))
+fn any_match(arguments: &[Value], paths_at: usize, condition: PathPredicate) -> Result<Value> {
+    first_match(arguments, paths_at, condition).map(|found| Value::Bool(!found.is_null()))
 }

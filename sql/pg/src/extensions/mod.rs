@@ -42,7 +42,7 @@ use crate::{
 
 /// The implementation of a function. A STRICT function never gets NULL arguments. A set-returning function returns its
 /// set as an array.
-type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
+type NativeFunction = fn(&Call<'_>, &[Value]) -> Result<Value>;
 
 /// A vector distance function that takes both values in their binary format. The columnar engine calls it directly on
 /// the stored bytes, without decoding them first.
@@ -57,7 +57,7 @@ pub struct Extension {
     /// The description that `\dx` shows.
     pub comment: &'static str,
     script: &'static str,
-    functions: &'static [(&'static str, Body)],
+    functions: &'static [(&'static str, NativeFunction)],
     distances: &'static [(&'static str, Distance)],
     types: &'static [BaseType],
     /// The extension's index access methods, each with its `pg_am.oid`. These oids are among those of built-in objects,
@@ -124,7 +124,7 @@ pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// Rows of `pg_available_extensions()`: name, version, location, comment.
-pub(crate) fn available() -> Vec<Value> {
+pub(crate) fn available_extension_rows() -> Vec<Value> {
     let types = vec![oid::NAME, oid::TEXT, oid::TEXT, oid::TEXT];
     let extensions = ALL.iter().map(|extension| (extension.name, extension.version, extension.comment));
     let rows = extensions.chain([("plpgsql", "1.0", "PL/pgSQL procedural language")]);
@@ -178,16 +178,16 @@ pub struct CreateExtension {
     pub version: Option<String>,
 }
 
-fn word(option: &DefElem) -> Option<String> {
+fn option_text(option: &DefElem) -> Option<String> {
     match &option.arg {
         Some(Node::String(text)) => Some(text.to_string()),
         _ => None,
     }
 }
 
-fn option_word(options: &[Option<Node>], option_name: &str) -> Option<String> {
+fn find_option_text(options: &[Option<Node>], option_name: &str) -> Option<String> {
     options.iter().flatten().find_map(|option| match option {
-        Node::DefElem(option) if option.defname.as_deref() == Some(option_name) => word(option),
+        Node::DefElem(option) if option.defname.as_deref() == Some(option_name) => option_text(option),
         _ => None,
     })
 }
@@ -201,12 +201,12 @@ impl Statement {
             Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
                 name: text_of(&create.extname),
                 if_not_exists: create.if_not_exists,
-                schema: option_word(&create.options, "schema"),
-                version: option_word(&create.options, "new_version"),
+                schema: find_option_text(&create.options, "schema"),
+                version: find_option_text(&create.options, "new_version"),
             }),
             Node::AlterExtensionStmt(alter) => {
                 let AlterExtensionStmt { extname, options } = &**alter;
-                Statement::Update { name: text_of(extname), version: option_word(options, "new_version") }
+                Statement::Update { name: text_of(extname), version: find_option_text(options, "new_version") }
             }
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_EXTENSION => {
                 let name = |node: &Node| if let Node::String(name) = node { Some(name.to_string()) } else { None };
@@ -232,33 +232,36 @@ impl Statement {
 
 /// A statement in an extension's script that creates a C function, a base type, or an operator class of its own access
 /// method. The rupg library supports none of them, so the statement is rewritten to create an `internal` function, a
-/// domain or a class of GiST. After it has run, [`LinkedMember::mend`] corrects the catalog entry.
-pub(crate) struct LinkedMember {
+/// domain or a class of GiST. After it has run, [`NativeObjectStatement::mend`] corrects the catalog entry.
+pub(crate) struct NativeObjectStatement {
     /// The statement that the rupg library runs in place of the original.
     pub node: Node,
-    member: Member,
+    native_object: NativeObject,
 }
 
-enum Member {
+enum NativeObject {
     Function { library: String, symbol: String },
     Type(&'static BaseType),
     OperatorClass { method: u32 },
 }
 
-/// The placeholder `prosrc` with which an extension's C function is first created. [`LinkedMember::mend`] finds the new
+/// The placeholder `prosrc` with which an extension's C function is first created. [`NativeObjectStatement::mend`] finds the new
 /// function by this value, and sets the real one. No user would define a function as `shell_in`.
 const STAND_IN: &str = "shell_in";
 
 /// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']`, CREATE TYPE and CREATE OPERATOR CLASS of
 /// a known extension. Returns `None` for any other statement.
-pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
-    if let Some((base, node)) = base_type::catalog::declared(node) {
-        return Some(LinkedMember { node, member: Member::Type(base) });
+pub(crate) fn recognize_native_object(node: &Node) -> Option<NativeObjectStatement> {
+    if let Some((base, node)) = base_type::catalog::declared_base_type(node) {
+        return Some(NativeObjectStatement { node, native_object: NativeObject::Type(base) });
     }
     if let Node::CreateOpClassStmt(create) = node {
         let (method, mut create) = (access_method(create.amname.as_deref()?)?, create.clone());
         create.amname = Some("gist".into());
-        return Some(LinkedMember { node: Node::CreateOpClassStmt(create), member: Member::OperatorClass { method } });
+        return Some(NativeObjectStatement {
+            node: Node::CreateOpClassStmt(create),
+            native_object: NativeObject::OperatorClass { method },
+        });
     }
     let Node::CreateFunctionStmt(create) = node else { return None };
     let mut create = create.clone();
@@ -284,23 +287,28 @@ pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
         }
     }
     let (library, symbol) = found.filter(|_| is_c)?;
-    named_library(&library)?;
-    Some(LinkedMember { node: Node::CreateFunctionStmt(create), member: Member::Function { library, symbol } })
+    extension_by_library(&library)?;
+    Some(NativeObjectStatement {
+        node: Node::CreateFunctionStmt(create),
+        native_object: NativeObject::Function { library, symbol },
+    })
 }
 
-fn named_library(library: &str) -> Option<&'static Extension> {
+fn extension_by_library(library: &str) -> Option<&'static Extension> {
     named(library.strip_prefix("$libdir/")?)
 }
 
-impl LinkedMember {
+impl NativeObjectStatement {
     /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
     /// the new domain into the extension's base type, or the new operator class into one of the extension's method.
     /// `rules` are those of the database's collation.
     pub fn mend(self, catalog: &mut Catalog, rules: crate::collation::LetterRules) -> Result<()> {
-        let (library, symbol) = match self.member {
-            Member::Function { library, symbol } => (library, symbol),
-            Member::Type(base) => return base_type::catalog::install(citext::variant(base, rules), catalog),
-            Member::OperatorClass { method } => {
+        let (library, symbol) = match self.native_object {
+            NativeObject::Function { library, symbol } => (library, symbol),
+            NativeObject::Type(base) => {
+                return base_type::catalog::install(citext::variant_for_rules(base, rules), catalog);
+            }
+            NativeObject::OperatorClass { method } => {
                 let class = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
                 let class = class.map(|class| (class.oid, class.family));
                 let (class, family) = class.ok_or_else(|| Error::internal("an operator class was not made"))?;
@@ -345,13 +353,13 @@ pub(crate) fn symbol(function: u32) -> Option<&'static str> {
 /// Calls the extension function with this `pg_proc.oid`. Returns `None` if it is not an extension function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
     let row = symbol(function).and_then(|_| builtin::proc_by_oid(function))?;
-    Some(computed(row.src, call, arguments).map(|value| match value {
+    Some(call_by_symbol(row.src, call, arguments).map(|value| match value {
         Value::Array(set) if row.retset => set.values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect(),
         value => vec![value],
     }))
 }
 
-fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn call_by_symbol(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut all = base_type::runtime::FUNCTIONS.iter().chain(ALL.iter().flat_map(|extension| extension.functions));
     if let Some((_, body)) = all.find(|(candidate, _)| *candidate == symbol) {
         return body(call, arguments);
@@ -361,9 +369,9 @@ fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value>
         .args
         .iter()
         .zip(arguments)
-        .map(|(argument_type, value)| Ok(base_type::forms::sendable(*argument_type, value)?.into_owned()));
+        .map(|(argument_type, value)| Ok(base_type::forms::to_binary_values(*argument_type, value)?.into_owned()));
     let sent = sent.collect::<Result<Vec<_>>>()?;
-    distance(bytes(&sent, 0), bytes(&sent, 1)).map(Value::Float8)
+    distance(bytes_argument(&sent, 0), bytes_argument(&sent, 1)).map(Value::Float8)
 }
 
 /// Returns the distance function with this symbol (`pg_proc.prosrc`), or `None` for any other function.
@@ -375,16 +383,16 @@ pub fn distance(symbol: &str) -> Option<Distance> {
 }
 
 /// Builds a one-dimensional array.
-fn array(values: impl Iterator<Item = Value>) -> Value {
+fn make_array(values: impl Iterator<Item = Value>) -> Value {
     Value::Array(Box::new(Array::one(values.map(|value| Some(value).filter(|value| !value.is_null())).collect())))
 }
 
-fn text(arguments: &[Value], at: usize) -> &str {
+fn text_argument(arguments: &[Value], at: usize) -> &str {
     if let Some(Value::Text(text)) = arguments.get(at) { text } else { "" }
 }
 
 /// The bytes of an argument of type text or bytea.
-fn bytes(arguments: &[Value], at: usize) -> &[u8] {
+fn bytes_argument(arguments: &[Value], at: usize) -> &[u8] {
     match arguments.get(at) {
         Some(Value::Text(text)) => text.as_bytes(),
         Some(Value::Bytea(bytes)) => bytes,
@@ -392,11 +400,11 @@ fn bytes(arguments: &[Value], at: usize) -> &[u8] {
     }
 }
 
-fn number(arguments: &[Value], at: usize) -> i32 {
+fn int_argument(arguments: &[Value], at: usize) -> i32 {
     arguments.get(at).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok()).unwrap_or_default()
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+fn invalid_parameter_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message.into())
 }
 
@@ -417,7 +425,9 @@ mod tests {
                 let defined = names.define(&parsed, id, &SessionSnapshot::default());
                 let defined = defined.unwrap_or_else(|error| panic!("{}: {error}", parsed.text()));
                 assert!(defined.made.is_some(), "{}", parsed.text());
-                if let Some(Member::Function { symbol, .. }) = linked(&parsed.node).map(|linked| linked.member) {
+                if let Some(NativeObject::Function { symbol, .. }) =
+                    recognize_native_object(&parsed.node).map(|linked| linked.native_object)
+                {
                     found.push(symbol);
                 }
             }

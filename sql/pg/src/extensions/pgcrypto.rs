@@ -19,7 +19,7 @@ use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use self::cipher::Direction::{Decrypt, Encrypt};
-use super::{Extension, bytes, invalid, number, text};
+use super::{Extension, bytes_argument, int_argument, invalid_parameter_error, text_argument};
 use crate::parse::parsed::not_yet;
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -28,17 +28,21 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "cryptographic functions",
     script: include_str!("pgcrypto.sql"),
     functions: &[
-        ("pg_digest", |_, arguments| digest(bytes(arguments, 0), text(arguments, 1)).map(Value::Bytea)),
-        ("pg_hmac", |_, arguments| hmac(bytes(arguments, 0), bytes(arguments, 1), text(arguments, 2))),
-        ("pg_crypt", |_, arguments| crypt(text(arguments, 0), text(arguments, 1))),
-        ("pg_gen_salt", |_, arguments| salt(text(arguments, 0), None)),
-        ("pg_gen_salt_rounds", |_, arguments| salt(text(arguments, 0), Some(number(arguments, 1)))),
-        ("pg_random_bytes", |_, arguments| random(number(arguments, 0))),
+        ("pg_digest", |_, arguments| {
+            digest(bytes_argument(arguments, 0), text_argument(arguments, 1)).map(Value::Bytea)
+        }),
+        ("pg_hmac", |_, arguments| {
+            hmac(bytes_argument(arguments, 0), bytes_argument(arguments, 1), text_argument(arguments, 2))
+        }),
+        ("pg_crypt", |_, arguments| crypt(text_argument(arguments, 0), text_argument(arguments, 1))),
+        ("pg_gen_salt", |_, arguments| gen_salt(text_argument(arguments, 0), None)),
+        ("pg_gen_salt_rounds", |_, arguments| gen_salt(text_argument(arguments, 0), Some(int_argument(arguments, 1)))),
+        ("pg_random_bytes", |_, arguments| gen_random_bytes(int_argument(arguments, 0))),
         ("pg_random_uuid", |_, _| Ok(Value::Uuid(super::uuid_ossp::version_4()))),
-        ("pg_encrypt", |_, arguments| cipher::run("encrypt", Encrypt, arguments)),
-        ("pg_decrypt", |_, arguments| cipher::run("decrypt", Decrypt, arguments)),
-        ("pg_encrypt_iv", |_, arguments| cipher::run("encrypt_iv", Encrypt, arguments)),
-        ("pg_decrypt_iv", |_, arguments| cipher::run("decrypt_iv", Decrypt, arguments)),
+        ("pg_encrypt", |_, arguments| cipher::encrypt_or_decrypt("encrypt", Encrypt, arguments)),
+        ("pg_decrypt", |_, arguments| cipher::encrypt_or_decrypt("decrypt", Decrypt, arguments)),
+        ("pg_encrypt_iv", |_, arguments| cipher::encrypt_or_decrypt("encrypt_iv", Encrypt, arguments)),
+        ("pg_decrypt_iv", |_, arguments| cipher::encrypt_or_decrypt("decrypt_iv", Decrypt, arguments)),
         ("pg_armor", |_, arguments| armor::armor(arguments)),
         ("pg_dearmor", |_, arguments| armor::dearmor(arguments)),
         ("pgp_armor_headers", |_, arguments| armor::headers(arguments)),
@@ -57,8 +61,8 @@ const ROUNDS: (i32, i32, i32) = (6, 4, 31);
 /// The length of a bcrypt salt in characters, after the prefix such as `$2a$06$`.
 const SALT: usize = 22;
 
-fn unknown(name: &str) -> Error {
-    invalid(format!("Cannot use \"{name}\": No such hash algorithm"))
+fn unknown_hash_error(name: &str) -> Error {
+    invalid_parameter_error(format!("Cannot use \"{name}\": No such hash algorithm"))
 }
 
 fn digest(data: &[u8], name: &str) -> Result<Vec<u8>> {
@@ -69,7 +73,7 @@ fn digest(data: &[u8], name: &str) -> Result<Vec<u8>> {
         "sha256" => Sha256::digest(data).to_vec(),
         "sha384" => Sha384::digest(data).to_vec(),
         "sha512" => Sha512::digest(data).to_vec(),
-        _ => return Err(unknown(name)),
+        _ => return Err(unknown_hash_error(name)),
     })
 }
 
@@ -86,12 +90,12 @@ fn hmac(data: &[u8], key: &[u8], name: &str) -> Result<Value> {
         "sha256" => of::<Hmac<Sha256>>,
         "sha384" => of::<Hmac<Sha384>>,
         "sha512" => of::<Hmac<Sha512>>,
-        _ => return Err(unknown(name)),
+        _ => return Err(unknown_hash_error(name)),
     };
     Ok(Value::Bytea(by(data, key)))
 }
 
-fn random(count: i32) -> Result<Value> {
+fn gen_random_bytes(count: i32) -> Result<Value> {
     if !(1..=MAX_RANDOM).contains(&count) {
         return Err(Error::new(rupg_common::SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, "Length not in range"));
     }
@@ -106,28 +110,28 @@ fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-fn letters() -> GeneralPurpose {
+fn bcrypt_base64() -> GeneralPurpose {
     GeneralPurpose::new(&BCRYPT, NO_PAD)
 }
 
 /// `gen_salt`. Fails with 0A000 for the types that are based on DES.
-fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
+fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
         "bf" => {}
         "md5" if rounds.is_some_and(|rounds| !matches!(rounds, 0 | 1000)) => {
-            return Err(invalid("gen_salt: Incorrect number of rounds"));
+            return Err(invalid_parameter_error("gen_salt: Incorrect number of rounds"));
         }
         "md5" => return Ok(Value::Text(md5_crypt::salt(random_bytes()))),
         "des" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
-        _ => return Err(invalid("gen_salt: Unknown salt algorithm")),
+        _ => return Err(invalid_parameter_error("gen_salt: Unknown salt algorithm")),
     }
     // 0 means the default cost.
     let rounds = rounds.filter(|rounds| *rounds != 0).unwrap_or(usual);
     if !(least..=most).contains(&rounds) {
-        return Err(invalid("gen_salt: Incorrect number of rounds"));
+        return Err(invalid_parameter_error("gen_salt: Incorrect number of rounds"));
     }
-    Ok(Value::Text(format!("$2a${rounds:02}${}", letters().encode(random_bytes::<16>()))))
+    Ok(Value::Text(format!("$2a${rounds:02}${}", bcrypt_base64().encode(random_bytes::<16>()))))
 }
 
 /// `crypt`: hashes a password. `salt` is a salt, or an existing hash, which begins with its salt.
@@ -140,15 +144,15 @@ fn crypt(password: &str, salt: &str) -> Result<Value> {
         Some("2a") => {}
         Some("2x") => return Err(not_yet("crypt with a salt of the type $2x$")),
         None if salt.len() >= 2 => return Err(not_yet("crypt with a salt of the type des or xdes")),
-        _ => return Err(invalid("invalid salt")),
+        _ => return Err(invalid_parameter_error("invalid salt")),
     }
     let rounds = parts.next().filter(|rounds| rounds.len() == 2).and_then(|rounds| rounds.parse::<u32>().ok());
     let salt_text = parts.next().and_then(|rest| rest.get(..SALT));
     let bytes = salt_text
-        .and_then(|salt_text| letters().decode(salt_text).ok())
+        .and_then(|salt_text| bcrypt_base64().decode(salt_text).ok())
         .and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
-    let (Some(rounds), Some(bytes)) = (rounds, bytes) else { return Err(invalid("invalid salt")) };
-    let hash = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid("invalid salt"))?;
+    let (Some(rounds), Some(bytes)) = (rounds, bytes) else { return Err(invalid_parameter_error("invalid salt")) };
+    let hash = bcrypt::hash_with_salt(password, rounds, bytes).map_err(|_| invalid_parameter_error("invalid salt"))?;
     let hash = hash.format_for_version(bcrypt::Version::TwoA);
     Ok(Value::Text(hash))
 }
@@ -163,7 +167,7 @@ mod tests {
         let Ok(Value::Text(again)) = crypt("secret", &hash[..29]) else { panic!() };
         assert_eq!(crypt("secret", &again).unwrap(), Value::Text(again.clone()));
         assert_ne!(crypt("Secret", &again).unwrap(), Value::Text(again));
-        let Ok(Value::Text(new)) = salt("bf", Some(4)) else { panic!() };
+        let Ok(Value::Text(new)) = gen_salt("bf", Some(4)) else { panic!() };
         assert!(new.starts_with("$2a$04$") && new.len() == 29, "{new}");
     }
 }

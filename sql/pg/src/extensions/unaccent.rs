@@ -9,7 +9,7 @@ use rupg_func::Call;
 use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
-use super::{Extension, invalid, text};
+use super::{Extension, invalid_parameter_error, text_argument};
 use crate::{oids::object_of, parse::parsed::not_yet};
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -18,8 +18,8 @@ pub(super) const EXTENSION: Extension = Extension {
     comment: "text search dictionary that removes accents",
     script: include_str!("unaccent.sql"),
     functions: &[
-        ("unaccent", |_, arguments| Ok(Value::Text(unaccent(text(arguments, 0))))),
-        ("unaccent_by", by_dictionary),
+        ("unaccent", |_, arguments| Ok(Value::Text(unaccent(text_argument(arguments, 0))))),
+        ("unaccent_by", unaccent_with_dictionary),
     ],
     ..Extension::EMPTY
 };
@@ -28,7 +28,7 @@ pub(super) const EXTENSION: Extension = Extension {
 pub(super) const OPTIONS: &str = "rules = 'unaccent'";
 
 /// Returns whether a dictionary has the template `unaccent`, which is the only one that is not built in.
-pub(crate) fn is_dictionary(dictionary: &TsDictionary) -> bool {
+pub(crate) fn is_unaccent_dictionary(dictionary: &TsDictionary) -> bool {
     object_of(dictionary.template).is_some()
 }
 
@@ -37,20 +37,20 @@ pub(crate) fn is_dictionary(dictionary: &TsDictionary) -> bool {
 pub(crate) fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
     match options {
         _ if let Some((name, _)) = options.iter().find(|(name, _)| *name != "rules") => {
-            Err(invalid(format!("unrecognized Unaccent parameter: \"{name}\"")))
+            Err(invalid_parameter_error(format!("unrecognized Unaccent parameter: \"{name}\"")))
         }
-        [] => Err(invalid("missing Rules parameter")),
+        [] => Err(invalid_parameter_error("missing Rules parameter")),
         [(_, file)] if file == "unaccent" => Ok(OPTIONS),
         [_] => Err(not_yet("a file of unaccent rules")),
-        _ => Err(invalid("multiple Rules parameters")),
+        _ => Err(invalid_parameter_error("multiple Rules parameters")),
     }
 }
 
-fn by_dictionary(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn unaccent_with_dictionary(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let dictionary =
         arguments.first().and_then(Value::as_oid).and_then(|oid| call.session.catalog()?.ts_dictionary(oid));
-    match dictionary.filter(|dictionary| is_dictionary(dictionary)) {
-        Some(_) => Ok(Value::Text(unaccent(text(arguments, 1)))),
+    match dictionary.filter(|dictionary| is_unaccent_dictionary(dictionary)) {
+        Some(_) => Ok(Value::Text(unaccent(text_argument(arguments, 1)))),
         None => Err(not_yet("unaccent with another dictionary")),
     }
 }
@@ -84,7 +84,7 @@ fn rare_spelling(letter: char) -> Option<&'static str> {
 pub(crate) fn unaccent(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
-        match rare_spelling(letter).or_else(|| spelling(letter)) {
+        match rare_spelling(letter).or_else(|| ascii_spelling(letter)) {
             Some(spelling) => out.push_str(spelling),
             None if is_decomposed(letter) => {
                 let parts = std::iter::once(letter).nfkd().filter(|part| !is_combining_mark(*part));
@@ -115,7 +115,7 @@ fn is_decomposed(letter: char) -> bool {
 }
 
 /// The ASCII spelling of a letter or sign that Unicode does not decompose.
-fn spelling(letter: char) -> Option<&'static str> {
+fn ascii_spelling(letter: char) -> Option<&'static str> {
     Some(match letter {
         '©' => "(C)",
         '®' => "(R)",

@@ -10,7 +10,7 @@ use rupg_common::Result;
 use rupg_types::Value;
 use sha1::Sha1;
 
-use super::{Extension, text};
+use super::{Extension, text_argument};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "uuid-ossp",
@@ -23,8 +23,8 @@ pub(super) const EXTENSION: Extension = Extension {
         ("uuid_ns_url", |_, _| Ok(namespace(0x11))),
         ("uuid_ns_oid", |_, _| Ok(namespace(0x12))),
         ("uuid_ns_x500", |_, _| Ok(namespace(0x14))),
-        ("uuid_generate_v1", |call, _| Ok(of_time(call.session.clock(), node()))),
-        ("uuid_generate_v1mc", |call, _| Ok(of_time(call.session.clock(), random()))),
+        ("uuid_generate_v1", |call, _| Ok(time_based_uuid(call.session.clock(), clock_seq_and_node()))),
+        ("uuid_generate_v1mc", |call, _| Ok(time_based_uuid(call.session.clock(), random()))),
         ("uuid_generate_v3", |_, arguments| name_based_uuid(arguments, 3)),
         ("uuid_generate_v4", |_, _| Ok(Value::Uuid(version_4()))),
         ("uuid_generate_v5", |_, arguments| name_based_uuid(arguments, 5)),
@@ -42,7 +42,7 @@ fn namespace(last_byte: u8) -> Value {
 }
 
 /// Sets the version and variant bits of a UUID.
-fn marked(mut bytes: [u8; 16], version: u8) -> [u8; 16] {
+fn with_version_bits(mut bytes: [u8; 16], version: u8) -> [u8; 16] {
     bytes[6] = (bytes[6] & 0x0F) | (version << 4);
     bytes[8] = (bytes[8] & 0x3F) | 0x80;
     bytes
@@ -56,12 +56,12 @@ fn random() -> [u8; 16] {
 
 /// Returns a random UUID.
 pub(super) fn version_4() -> [u8; 16] {
-    marked(random(), 4)
+    with_version_bits(random(), 4)
 }
 
 /// Returns random bytes, fixed for the life of the process, that serve as the MAC address and clock sequence of version
 /// 1 UUIDs.
-fn node() -> [u8; 16] {
+fn clock_seq_and_node() -> [u8; 16] {
     static NODE: OnceLock<[u8; 16]> = OnceLock::new();
     *NODE.get_or_init(random)
 }
@@ -69,7 +69,7 @@ fn node() -> [u8; 16] {
 /// Returns a version 1 UUID with the clock sequence and node from `bytes`. The node's multicast bit is set to show that
 /// it is not a real MAC address.
 /// `now_us` is in microseconds since 2000-01-01 UTC. Every call gets a distinct timestamp.
-fn of_time(now_us: i64, mut bytes: [u8; 16]) -> Value {
+fn time_based_uuid(now_us: i64, mut bytes: [u8; 16]) -> Value {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = GREGORIAN.saturating_add_signed(now_us.saturating_mul(10));
     let later = |last: u64| Some(now.max(last + 1));
@@ -78,20 +78,20 @@ fn of_time(now_us: i64, mut bytes: [u8; 16]) -> Value {
     bytes[4..6].copy_from_slice(&((time >> 32) as u16).to_be_bytes());
     bytes[6..8].copy_from_slice(&((time >> 48) as u16).to_be_bytes());
     bytes[10] |= 1;
-    Value::Uuid(marked(bytes, 1))
+    Value::Uuid(with_version_bits(bytes, 1))
 }
 
 /// Returns a UUID of version 3 (MD5) or 5 (SHA-1), which is a hash of the two arguments: a namespace UUID and a name.
 fn name_based_uuid(arguments: &[Value], version: u8) -> Result<Value> {
     let Some(Value::Uuid(namespace)) = arguments.first() else { return Ok(Value::Null) };
-    let name = text(arguments, 1).as_bytes();
+    let name = text_argument(arguments, 1).as_bytes();
     let hash = match version {
         3 => Md5::new().chain_update(namespace).chain_update(name).finalize().to_vec(),
         _ => Sha1::new().chain_update(namespace).chain_update(name).finalize().to_vec(),
     };
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&hash[..16]);
-    Ok(Value::Uuid(marked(bytes, version)))
+    Ok(Value::Uuid(with_version_bits(bytes, version)))
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
             };
         assert_eq!(uuid_of(3), "5df418813aed351588a72f4a814cf09e");
         assert_eq!(uuid_of(5), "2ed6657de927568b95e12665a8aea6a2");
-        let [one, other] = [0, 0].map(|now| of_time(now, node()));
+        let [one, other] = [0, 0].map(|now| time_based_uuid(now, clock_seq_and_node()));
         assert_ne!(one, other);
         let Value::Uuid(bytes) = one else { panic!() };
         assert_eq!((bytes[6] >> 4, bytes[8] >> 6), (1, 2));

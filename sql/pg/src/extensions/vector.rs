@@ -10,16 +10,16 @@ use rupg_types::{Recv, Value, oid};
 
 use self::Precision::{Half, Single};
 use super::{
-    Extension, array,
-    base_type::{self, BaseType, Modifier},
-    bytes, invalid, number, text,
+    Extension,
+    base_type::{self, BaseType, TypmodChecks},
+    bytes_argument, int_argument, invalid_parameter_error, make_array, text_argument,
 };
 
 /// Describes `vector` or `halfvec`. It is a macro because the fields are function pointers, which capture nothing.
 macro_rules! vector_type {
     ($of:expr) => {
         BaseType {
-            name: $of.name(),
+            name: $of.type_name(),
             is_text: false,
             input: |text| $of.output(&$of.parse(text)?),
             receive: |bytes| $of.output(&$of.receive(bytes)?),
@@ -27,9 +27,9 @@ macro_rules! vector_type {
             sort_key,
             // Adding zero turns -0 into 0.
             canonical: |text| $of.output(&$of.parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
-            modifier: Some(Modifier {
+            modifier: Some(TypmodChecks {
                 check: |dimensions| $of.check_modifier(dimensions),
-                fit: |text, wanted| fit(text.split(',').count(), wanted),
+                fit: |text, wanted| check_dimensions(text.split(',').count(), wanted),
             }),
             casts_from: &[
                 (oid::INT4_ARRAY, |array| $of.cast_array(array)),
@@ -38,7 +38,7 @@ macro_rules! vector_type {
                 (oid::NUMERIC_ARRAY, |array| $of.cast_array(array)),
             ],
             casts_to: &[(oid::FLOAT4_ARRAY, |value| {
-                Ok(array($of.parse(value.as_str().unwrap_or_default())?.into_iter().map(Value::Float4)))
+                Ok(make_array($of.parse(value.as_str().unwrap_or_default())?.into_iter().map(Value::Float4)))
             })],
         }
     };
@@ -51,13 +51,13 @@ pub(super) const EXTENSION: Extension = Extension {
     script: include_str!("vector.sql"),
     types: &[vector_type!(Single), vector_type!(Half)],
     distances: &[
-        ("l2_distance", |left, right| Ok(sum(&received(left, right)?, |a, b| (a - b) * (a - b)).sqrt())),
-        ("vector_l2_squared_distance", |left, right| Ok(sum(&received(left, right)?, |a, b| (a - b) * (a - b)))),
-        ("l1_distance", |left, right| Ok(sum(&received(left, right)?, |a, b| (a - b).abs()))),
-        ("inner_product", |left, right| Ok(sum(&received(left, right)?, |a, b| a * b))),
-        ("vector_negative_inner_product", |left, right| Ok(-sum(&received(left, right)?, |a, b| a * b))),
+        ("l2_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b) * (a - b)).sqrt())),
+        ("vector_l2_squared_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b) * (a - b)))),
+        ("l1_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b).abs()))),
+        ("inner_product", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| a * b))),
+        ("vector_negative_inner_product", |left, right| Ok(-sum(&decode_operands(left, right)?, |a, b| a * b))),
         ("cosine_distance", |left, right| {
-            let (left, right) = received(left, right)?;
+            let (left, right) = decode_operands(left, right)?;
             let add = |[ab, aa, bb]: [f32; 3], (a, b): (&f32, &f32)| [ab + a * b, aa + a * a, bb + b * b];
             let [product, left, right] = left.iter().zip(&right).fold([0.0; 3], add).map(f64::from);
             Ok(1.0 - (product / (left * right).sqrt()).clamp(-1.0, 1.0))
@@ -69,25 +69,31 @@ pub(super) const EXTENSION: Extension = Extension {
         ("l2_normalize", |call, given| {
             let all = elements(given, 0)?;
             let norm = norm(&all);
-            value(call, all.iter().map(|element| if norm > 0.0 { (f64::from(*element) / norm) as f32 } else { 0.0 }))
+            result_value(
+                call,
+                all.iter().map(|element| if norm > 0.0 { (f64::from(*element) / norm) as f32 } else { 0.0 }),
+            )
         }),
-        ("vector_add", |call, given| combined(call, given, |a, b| (a + b, false))),
-        ("vector_sub", |call, given| combined(call, given, |a, b| (a - b, false))),
-        ("vector_mul", |call, given| combined(call, given, |a, b| (a * b, a != 0.0 && b != 0.0))),
-        ("vector_concat", |call, given| value(call, elements(given, 0)?.into_iter().chain(elements(given, 1)?))),
+        ("vector_add", |call, given| combine_elementwise(call, given, |a, b| (a + b, false))),
+        ("vector_sub", |call, given| combine_elementwise(call, given, |a, b| (a - b, false))),
+        ("vector_mul", |call, given| combine_elementwise(call, given, |a, b| (a * b, a != 0.0 && b != 0.0))),
+        ("vector_concat", |call, given| result_value(call, elements(given, 0)?.into_iter().chain(elements(given, 1)?))),
         ("subvector", |call, given| {
-            let (start, count) = (i64::from(number(given, 1)), i64::from(number(given, 2)));
+            let (start, count) = (i64::from(int_argument(given, 1)), i64::from(int_argument(given, 2)));
             let all = (1..).zip(elements(given, 0)?);
-            value(call, all.filter(|(place, _)| (start..start + count).contains(place)).map(|(_, element)| element))
+            result_value(
+                call,
+                all.filter(|(place, _)| (start..start + count).contains(place)).map(|(_, element)| element),
+            )
         }),
         ("binary_quantize", |_, given| {
             Ok(Value::Text(elements(given, 0)?.iter().map(|element| if *element > 0.0 { '1' } else { '0' }).collect()))
         }),
-        ("hamming_distance", |_, given| hamming(&bits(given, 0), &bits(given, 1)).map(Value::Float8)),
-        ("jaccard_distance", |_, given| jaccard(&bits(given, 0), &bits(given, 1)).map(Value::Float8)),
+        ("hamming_distance", |_, given| hamming(&bits_argument(given, 0), &bits_argument(given, 1)).map(Value::Float8)),
+        ("jaccard_distance", |_, given| jaccard(&bits_argument(given, 0), &bits_argument(given, 1)).map(Value::Float8)),
         ("vector_accum", accumulate),
-        ("vector_avg", |call, given| match state(given).split_first() {
-            Some((count, sums)) if *count > 0.0 => value(call, sums.iter().map(|sum| (sum / count) as f32)),
+        ("vector_avg", |call, given| match read_avg_state(given).split_first() {
+            Some((count, sums)) if *count > 0.0 => result_value(call, sums.iter().map(|sum| (sum / count) as f32)),
             _ => Ok(Value::Null),
         }),
     ],
@@ -115,11 +121,11 @@ pub(super) enum Precision {
     Half,
 }
 
-fn bad_data(message: impl Into<String>) -> Error {
+fn data_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::DATA_EXCEPTION, message.into())
 }
 
-fn out_of_range(message: impl Into<String>) -> Error {
+fn out_of_range_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message.into())
 }
 
@@ -134,23 +140,23 @@ fn push_element(element: f32, out: &mut Vec<u8>) {
     out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
 }
 
-fn fit(count: usize, dimensions: i32) -> Result<()> {
+fn check_dimensions(count: usize, dimensions: i32) -> Result<()> {
     if count == dimensions as usize {
         Ok(())
     } else {
-        Err(bad_data(format!("expected {dimensions} dimensions, not {count}")))
+        Err(data_error(format!("expected {dimensions} dimensions, not {count}")))
     }
 }
 
 impl Precision {
     /// Returns the precision of `vector`, `halfvec` or a domain over one of them; `None` for any other type.
     pub(super) fn of_type(type_oid: u32) -> Option<Self> {
-        let (_, base) = base_type::below(type_oid)?;
-        [Single, Half].into_iter().find(|candidate| candidate.name() == base.name)
+        let (_, base) = base_type::find_through_domains(type_oid)?;
+        [Single, Half].into_iter().find(|candidate| candidate.type_name() == base.name)
     }
 
     /// The name of the type.
-    pub(super) const fn name(self) -> &'static str {
+    pub(super) const fn type_name(self) -> &'static str {
         match self {
             Single => "vector",
             Half => "halfvec",
@@ -166,21 +172,24 @@ impl Precision {
         if self == Half { f16::from_f32(element).to_f32() } else { element }
     }
 
-    fn too_large(self, text: &str) -> Error {
-        out_of_range(format!("\"{text}\" is out of range for type {}", self.name()))
+    fn overflow_error(self, text: &str) -> Error {
+        out_of_range_error(format!("\"{text}\" is out of range for type {}", self.type_name()))
     }
 
     fn check_modifier(self, dimensions: i32) -> Result<()> {
         match dimensions as usize {
             ..=MAX_DIMENSIONS => Ok(()),
-            _ => Err(invalid(format!("dimensions for type {} cannot exceed {MAX_DIMENSIONS}", self.name()))),
+            _ => Err(invalid_parameter_error(format!(
+                "dimensions for type {} cannot exceed {MAX_DIMENSIONS}",
+                self.type_name()
+            ))),
         }
     }
 
     /// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
     fn parse(self, text: &str) -> Result<Vec<f32>> {
         let malformed = || {
-            let message = format!("invalid input syntax for type {}: \"{text}\"", self.name());
+            let message = format!("invalid input syntax for type {}: \"{text}\"", self.type_name());
             Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
         };
         let unopened = || malformed().with_detail("Vector contents must start with \"[\".");
@@ -191,7 +200,7 @@ impl Precision {
         }
         let element = |word: &str| match self.round(word.parse::<f32>().map_err(|_| malformed())?) {
             huge if huge.is_infinite() && word.contains(|letter: char| letter.is_ascii_digit()) => {
-                Err(self.too_large(word))
+                Err(self.overflow_error(word))
             }
             element => Ok(element),
         };
@@ -205,9 +214,9 @@ impl Precision {
     /// Rounds and formats a vector. Fails with 22000 if it is empty or has a non-finite element, with 22003 for an
     /// element out of range, and with 54000 if it has too many dimensions.
     fn output(self, elements: &[f32]) -> Result<String> {
-        let name = self.name();
+        let name = self.type_name();
         if elements.is_empty() {
-            return Err(bad_data(format!("{name} must have at least 1 dimension")));
+            return Err(data_error(format!("{name} must have at least 1 dimension")));
         }
         if elements.len() > MAX_DIMENSIONS {
             let message = format!("{name} cannot have more than {MAX_DIMENSIONS} dimensions");
@@ -217,13 +226,13 @@ impl Precision {
         for element in elements {
             if !element.is_finite() {
                 let problem = if element.is_nan() { "NaN" } else { "infinite value" };
-                return Err(bad_data(format!("{problem} not allowed in {name}")));
+                return Err(data_error(format!("{problem} not allowed in {name}")));
             }
             let rounded = self.round(*element);
             if rounded.is_infinite() {
                 out.clear();
                 rupg_types::float4_out(*element, 1, &mut out);
-                return Err(self.too_large(&String::from_utf8_lossy(&out)));
+                return Err(self.overflow_error(&String::from_utf8_lossy(&out)));
             }
             out.push(if out.is_empty() { b'[' } else { b',' });
             push_element(rounded, &mut out);
@@ -236,7 +245,7 @@ impl Precision {
     fn receive(self, bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
         let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
         if unused != 0 {
-            return Err(bad_data(format!("expected unused to be 0, not {unused}")));
+            return Err(data_error(format!("expected unused to be 0, not {unused}")));
         }
         let elements = bytes.bytes(count * self.element_bytes())?;
         Ok(match self {
@@ -259,7 +268,7 @@ impl Precision {
     fn cast_array(self, argument: &Value) -> Result<Value> {
         let Value::Array(array) = argument else { return Ok(Value::Null) };
         if array.dims.len() > 1 {
-            return Err(bad_data("array must be 1-D"));
+            return Err(data_error("array must be 1-D"));
         }
         let element = |element: &Option<Value>| match element {
             Some(Value::Int4(number)) => Ok(*number as f32),
@@ -271,19 +280,24 @@ impl Precision {
         self.output(&array.values.iter().map(element).collect::<Result<Vec<_>>>()?).map(Value::Text)
     }
 
-    fn paired(self, left: Vec<f32>, right: Vec<f32>) -> Result<Pair> {
+    fn make_pair(self, left: Vec<f32>, right: Vec<f32>) -> Result<VectorPair> {
         if left.len() != right.len() {
-            return Err(bad_data(format!("different {} dimensions {} and {}", self.name(), left.len(), right.len())));
+            return Err(data_error(format!(
+                "different {} dimensions {} and {}",
+                self.type_name(),
+                left.len(),
+                right.len()
+            )));
         }
         Ok((left, right))
     }
 }
 
 /// Two vectors with the same number of dimensions.
-type Pair = (Vec<f32>, Vec<f32>);
+type VectorPair = (Vec<f32>, Vec<f32>);
 
 /// Returns whether both types are `vector` or `halfvec`. A cast between them parses the value's text.
-pub(super) fn converts(from: u32, to: u32) -> bool {
+pub(super) fn are_vector_types(from: u32, to: u32) -> bool {
     Precision::of_type(from).is_some() && Precision::of_type(to).is_some()
 }
 
@@ -294,8 +308,9 @@ pub(crate) fn missing_type(error: &Error) -> Option<&'static str> {
 
 /// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
 pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
-    let names =
-        |precision: Precision| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == precision.name());
+    let names = |precision: Precision| {
+        error.message().split([' ', '.', '(', ')', ',']).any(|word| word == precision.type_name())
+    };
     // An error without a position comes from the input of `regtype`, by which clients look for optional types.
     if error.position().is_some()
         && let Some(missing) = missing_type(error)
@@ -314,14 +329,14 @@ fn sort_key(text: &str) -> Result<String> {
 
 /// The elements of an argument of either type. Single precision represents every half-precision number.
 fn elements(arguments: &[Value], at: usize) -> Result<Vec<f32>> {
-    Single.parse(text(arguments, at))
+    Single.parse(text_argument(arguments, at))
 }
 
 fn result_precision(call: &Call<'_>) -> Precision {
     Precision::of_type(call.ret).unwrap_or(Single)
 }
 
-fn value(call: &Call<'_>, elements: impl IntoIterator<Item = f32>) -> Result<Value> {
+fn result_value(call: &Call<'_>, elements: impl IntoIterator<Item = f32>) -> Result<Value> {
     result_precision(call).output(&Vec::from_iter(elements)).map(Value::Text)
 }
 
@@ -333,17 +348,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(Precision, Vec<f32>)> {
 }
 
 /// Decodes the operands of a distance. A `vector` is cast to `halfvec` if the other operand has that type.
-fn received(left: &[u8], right: &[u8]) -> Result<Pair> {
+fn decode_operands(left: &[u8], right: &[u8]) -> Result<VectorPair> {
     let halved = |elements: &[f32]| Half.parse(&Half.output(elements)?);
     match (decode(left)?, decode(right)?) {
-        ((Half, left), (Single, right)) => Half.paired(left, halved(&right)?),
-        ((Single, left), (Half, right)) => Half.paired(halved(&left)?, right),
-        ((precision, left), (_, right)) => precision.paired(left, right),
+        ((Half, left), (Single, right)) => Half.make_pair(left, halved(&right)?),
+        ((Single, left), (Half, right)) => Half.make_pair(halved(&left)?, right),
+        ((precision, left), (_, right)) => precision.make_pair(left, right),
     }
 }
 
 /// Sums `term` over the dimensions in single precision (`real`), as pgvector does.
-fn sum((left, right): &Pair, term: impl Fn(f32, f32) -> f32) -> f64 {
+fn sum((left, right): &VectorPair, term: impl Fn(f32, f32) -> f32) -> f64 {
     f64::from(left.iter().zip(right).fold(0.0, |sum, (a, b)| sum + term(*a, *b)))
 }
 
@@ -352,29 +367,29 @@ fn norm(elements: &[f32]) -> f64 {
 }
 
 /// Combines two vectors element by element. `operation` also returns whether a result of zero is an underflow.
-fn combined(call: &Call<'_>, arguments: &[Value], operation: fn(f32, f32) -> (f32, bool)) -> Result<Value> {
+fn combine_elementwise(call: &Call<'_>, arguments: &[Value], operation: fn(f32, f32) -> (f32, bool)) -> Result<Value> {
     let precision = result_precision(call);
     let element = |(a, b)| {
         let (result, cannot_be_zero) = operation(a, b);
         match precision.round(result) {
-            huge if huge.is_infinite() => Err(out_of_range("value out of range: overflow")),
-            tiny if tiny == 0.0 && cannot_be_zero => Err(out_of_range("value out of range: underflow")),
+            huge if huge.is_infinite() => Err(out_of_range_error("value out of range: overflow")),
+            tiny if tiny == 0.0 && cannot_be_zero => Err(out_of_range_error("value out of range: underflow")),
             result => Ok(result),
         }
     };
-    let (left, right) = precision.paired(elements(arguments, 0)?, elements(arguments, 1)?)?;
-    value(call, left.into_iter().zip(right).map(element).collect::<Result<Vec<_>>>()?)
+    let (left, right) = precision.make_pair(elements(arguments, 0)?, elements(arguments, 1)?)?;
+    result_value(call, left.into_iter().zip(right).map(element).collect::<Result<Vec<_>>>()?)
 }
 
 /// The bits of an argument of type `bit`.
-fn bits(arguments: &[Value], at: usize) -> Vec<bool> {
-    bytes(arguments, at).iter().map(|digit| *digit == b'1').collect()
+fn bits_argument(arguments: &[Value], at: usize) -> Vec<bool> {
+    bytes_argument(arguments, at).iter().map(|digit| *digit == b'1').collect()
 }
 
 /// Counts the positions at which the bits of two bit strings satisfy `counts`.
 fn count_bits(left: &[bool], right: &[bool], counts: fn(bool, bool) -> bool) -> Result<f64> {
     if left.len() != right.len() {
-        return Err(bad_data(format!("different bit lengths {} and {}", left.len(), right.len())));
+        return Err(data_error(format!("different bit lengths {} and {}", left.len(), right.len())));
     }
     Ok(left.iter().zip(right).filter(|(a, b)| counts(**a, **b)).count() as f64)
 }
@@ -390,19 +405,19 @@ pub(super) fn jaccard(left: &[bool], right: &[bool]) -> Result<f64> {
 }
 
 /// Reads the state of the aggregate `avg(vector)`: the number of vectors, followed by the sum for each dimension.
-fn state(arguments: &[Value]) -> Vec<f64> {
+fn read_avg_state(arguments: &[Value]) -> Vec<f64> {
     let Some(Value::Array(array)) = arguments.first() else { return Vec::new() };
     array.values.iter().map(|value| if let Some(Value::Float8(number)) = value { *number } else { 0.0 }).collect()
 }
 
 fn accumulate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (mut state, new) = (state(arguments), elements(arguments, 1)?);
+    let (mut state, new) = (read_avg_state(arguments), elements(arguments, 1)?);
     if state.len() <= 1 {
         state.resize(1 + new.len(), 0.0);
     }
-    fit(new.len(), state.len() as i32 - 1)?;
+    check_dimensions(new.len(), state.len() as i32 - 1)?;
     let terms = std::iter::once(1.0).chain(new);
-    Ok(array(state.into_iter().zip(terms).map(|(sum, term)| Value::Float8(sum + f64::from(term)))))
+    Ok(make_array(state.into_iter().zip(terms).map(|(sum, term)| Value::Float8(sum + f64::from(term)))))
 }
 
 #[cfg(test)]

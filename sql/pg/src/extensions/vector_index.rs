@@ -8,7 +8,7 @@ use rupg_func::Session;
 use rupg_types::{Recv, Value, oid};
 
 use super::{
-    default_setting, invalid,
+    default_setting, invalid_parameter_error,
     vector::{self, Precision},
 };
 
@@ -62,7 +62,7 @@ const METRICS: [Metric; 6] =
     [Metric::L2, Metric::InnerProduct, Metric::Cosine, Metric::L1, Metric::Hamming, Metric::Jaccard];
 
 impl VectorType {
-    fn of(type_oid: u32) -> Option<Self> {
+    fn from_oid(type_oid: u32) -> Option<Self> {
         match Precision::of_type(type_oid) {
             Some(Precision::Single) => Some(VectorType::Vector),
             Some(Precision::Half) => Some(VectorType::Halfvec),
@@ -72,8 +72,8 @@ impl VectorType {
 
     fn name(self) -> &'static str {
         match self {
-            VectorType::Vector => Precision::Single.name(),
-            VectorType::Halfvec => Precision::Half.name(),
+            VectorType::Vector => Precision::Single.type_name(),
+            VectorType::Halfvec => Precision::Half.type_name(),
             VectorType::Bit => "bit",
         }
     }
@@ -90,7 +90,7 @@ impl VectorType {
 
 impl Metric {
     /// The metric's part of an operator class's name, and the symbol (`pg_proc.prosrc`) of its operator's function.
-    fn names(self) -> (&'static str, &'static str) {
+    fn opclass_and_symbol(self) -> (&'static str, &'static str) {
         match self {
             Metric::L2 => ("l2", "l2_distance"),
             Metric::InnerProduct => ("ip", "vector_negative_inner_product"),
@@ -104,7 +104,7 @@ impl Metric {
     /// Returns the metric that the function with this oid computes, if an index can order by it.
     pub fn of_function(function: u32) -> Option<Self> {
         let symbol = super::symbol(function)?;
-        METRICS.into_iter().find(|metric| metric.names().1 == symbol)
+        METRICS.into_iter().find(|metric| metric.opclass_and_symbol().1 == symbol)
     }
 }
 
@@ -145,18 +145,19 @@ impl VectorIndex {
         let mut options = [DEFAULT_LINKS, DEFAULT_BUILD_BREADTH, if method == "hnsw" { 0 } else { DEFAULT_LISTS }];
         read_options(clauses, &mut options)?;
         let [links, build_breadth, lists] = options;
-        let (vector_type, metric) = operator_class(clauses, VectorType::of(type_oid), type_name)?;
+        let (vector_type, metric) = operator_class(clauses, VectorType::from_oid(type_oid), type_name)?;
         if type_oid == oid::VARBIT {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("type not supported for {method} index")));
         }
-        let dimensions = u32::try_from(type_mod).map_err(|_| invalid("column does not have dimensions"))?;
+        let dimensions =
+            u32::try_from(type_mod).map_err(|_| invalid_parameter_error("column does not have dimensions"))?;
         if dimensions > vector_type.max_dimensions() {
             let message =
                 format!("column cannot have more than {} dimensions for {method} index", vector_type.max_dimensions());
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         if build_breadth < 2 * links {
-            return Err(invalid("ef_construction must be greater than or equal to 2 * m"));
+            return Err(invalid_parameter_error("ef_construction must be greater than or equal to 2 * m"));
         }
         Ok(VectorIndex { of: vector_type, metric, dimensions, links, build_breadth, lists })
     }
@@ -181,7 +182,7 @@ impl VectorIndex {
     /// Returns whether the index orders by the distance from a query of this type. The distance of a `vector` from a
     /// `halfvec` is that of the rounded `vector`, which an index of `vector` does not have.
     pub fn serves(self, query_type: u32) -> bool {
-        self.of != VectorType::Vector || VectorType::of(query_type) != Some(VectorType::Halfvec)
+        self.of != VectorType::Vector || VectorType::from_oid(query_type) != Some(VectorType::Halfvec)
     }
 
     /// Encodes a value of the indexed type in its binary format. Returns `None` for NULL.
@@ -211,7 +212,7 @@ impl VectorIndex {
 
     /// Computes the distance of two values in their binary format, exactly as the index's operator does.
     pub fn distance(self, left: &[u8], right: &[u8]) -> Result<f64> {
-        match (self.metric, super::distance(self.metric.names().1)) {
+        match (self.metric, super::distance(self.metric.opclass_and_symbol().1)) {
             (_, Some(distance)) => distance(left, right),
             (Metric::Jaccard, _) => vector::jaccard(&receive_bits(left)?, &receive_bits(right)?),
             _ => vector::hamming(&receive_bits(left)?, &receive_bits(right)?),
@@ -269,7 +270,9 @@ fn operator_class(
             && (method == "hnsw" || !matches!(metric, Metric::L1 | Metric::Jaccard))
     };
     let mut all = TYPES.into_iter().flat_map(|vector_type| METRICS.map(|metric| (vector_type, metric))).filter(exists);
-    match all.find(|(vector_type, metric)| format!("{}_{}_ops", vector_type.name(), metric.names().0) == name) {
+    match all
+        .find(|(vector_type, metric)| format!("{}_{}_ops", vector_type.name(), metric.opclass_and_symbol().0) == name)
+    {
         Some(found) if Some(found.0) == vector_type => Ok(found),
         Some(_) => {
             let message = format!("operator class \"{name}\" does not accept data type {type_name}");
@@ -280,7 +283,7 @@ fn operator_class(
 }
 
 /// Parses an integer setting or option. As in PostgreSQL, a fraction is rounded.
-fn integer(text: &str) -> Option<i32> {
+fn parse_integer(text: &str) -> Option<i32> {
     let number = text.trim().parse::<f64>().ok()?.round_ties_even();
     (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number).then_some(number as i32)
 }
@@ -292,21 +295,19 @@ fn read_options(clauses: VectorIndexClauses<'_>, values: &mut [u32; 3]) -> Resul
             ("hnsw", "m") => (&mut values[0], LINKS),
             ("hnsw", "ef_construction") => (&mut values[1], BUILD_BREADTHS),
             ("ivfflat", "lists") => (&mut values[2], 1..=MAX_LISTS),
-            _ => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
+            _ => return Err(invalid_parameter_error(format!("unrecognized parameter \"{name}\""))),
         };
         if clauses.options[..at].iter().any(|(earlier, _)| earlier == name) {
-            return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            return Err(invalid_parameter_error(format!("parameter \"{name}\" specified more than once")));
         }
         let text = text.as_deref().unwrap_or_default();
-        let number =
-            integer(text).ok_or_else(|| invalid(format!("invalid value for integer option \"{name}\": {text}")))?;
-        *value = u32::try_from(number).ok().filter(|number| range.contains(number)).ok_or_else(|| {
-            invalid(format!("value {text} out of bounds for option \"{name}\"")).with_detail(format!(
-                "Valid values are between \"{}\" and \"{}\".",
-                range.start(),
-                range.end()
-            ))
-        })?;
+        let number = parse_integer(text)
+            .ok_or_else(|| invalid_parameter_error(format!("invalid value for integer option \"{name}\": {text}")))?;
+        *value =
+            u32::try_from(number).ok().filter(|number| range.contains(number)).ok_or_else(|| {
+                invalid_parameter_error(format!("value {text} out of bounds for option \"{name}\""))
+                    .with_detail(format!("Valid values are between \"{}\" and \"{}\".", range.start(), range.end()))
+            })?;
     }
     Ok(())
 }
@@ -314,19 +315,19 @@ fn read_options(clauses: VectorIndexClauses<'_>, values: &mut [u32; 3]) -> Resul
 /// Validates a value of one of pgvector's settings, and returns it as SHOW prints it. The result is 22023 for an
 /// invalid value, and `None` for any other setting.
 pub fn checked_setting(name: &str, text: &str) -> Option<Result<String>> {
-    let malformed = || invalid(format!("invalid value for parameter \"{name}\": \"{text}\""));
+    let malformed = || invalid_parameter_error(format!("invalid value for parameter \"{name}\": \"{text}\""));
     let up_to = |most: u32, number: Option<f64>| match number {
         Some(number) if (1.0..=f64::from(most)).contains(&number) => Ok(number.to_string()),
-        Some(number) => {
-            Err(invalid(format!("{number} is outside the valid range for parameter \"{name}\" (1 .. {most})")))
-        }
+        Some(number) => Err(invalid_parameter_error(format!(
+            "{number} is outside the valid range for parameter \"{name}\" (1 .. {most})"
+        ))),
         None => Err(malformed()),
     };
     let one_of = |words: &[&str]| match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
         Some(word) => Ok((*word).to_owned()),
         None => Err(malformed().with_hint(format!("Available values: {}.", words.join(", ")))),
     };
-    let whole = integer(text).map(f64::from);
+    let whole = parse_integer(text).map(f64::from);
     Some(match name {
         "hnsw.ef_search" => up_to(MAX_BREADTH, whole),
         "hnsw.iterative_scan" => one_of(&["off", "relaxed_order", "strict_order"]),

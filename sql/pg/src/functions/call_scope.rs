@@ -17,9 +17,9 @@ thread_local! {
 }
 
 /// A guard that empties `ANALYSED_TABLES`, also after a panic.
-struct AnalysedTables;
+struct TransitionTablesGuard;
 
-impl Drop for AnalysedTables {
+impl Drop for TransitionTablesGuard {
     fn drop(&mut self) {
         ANALYSED_TABLES.with_borrow_mut(Vec::clear);
     }
@@ -30,9 +30,9 @@ impl Drop for AnalysedTables {
 #[derive(Clone, Debug, Default)]
 pub struct CallScope {
     /// The number of enclosing triggers, as `pg_trigger_depth()` reports it.
-    pub(crate) depth: i32,
+    pub(crate) trigger_depth: i32,
     /// The transition tables. Only the trigger function's own statements see them.
-    pub(crate) tables: Vec<TransitionTable>,
+    pub(crate) transition_tables: Vec<TransitionTable>,
     /// The statement runs inside a function or trigger, so a procedure cannot end the transaction.
     pub(crate) is_atomic: bool,
     snapshot: SnapshotChoice,
@@ -68,13 +68,17 @@ impl CallScope {
     /// triggers, so `pg_trigger_depth()` is one higher.
     #[must_use]
     pub fn of_foreign_key_action(&self) -> CallScope {
-        CallScope { depth: self.depth + 1, ..self.clone() }
+        CallScope { trigger_depth: self.trigger_depth + 1, ..self.clone() }
     }
 
     /// Returns the context of a statement that the client sent directly, outside any function or trigger.
     pub fn top_level() -> &'static CallScope {
-        static TOP: CallScope =
-            CallScope { depth: 0, tables: Vec::new(), is_atomic: false, snapshot: SnapshotChoice::Statement };
+        static TOP: CallScope = CallScope {
+            trigger_depth: 0,
+            transition_tables: Vec::new(),
+            is_atomic: false,
+            snapshot: SnapshotChoice::Statement,
+        };
         &TOP
     }
 
@@ -85,24 +89,29 @@ impl CallScope {
     }
 
     /// Returns this context for a statement in which no procedure may end the transaction.
-    pub(crate) fn atomic(&self) -> Self {
+    pub(crate) fn to_atomic(&self) -> Self {
         CallScope { is_atomic: true, ..self.clone() }
     }
 
     /// Returns the context for the body of a function that is called from this context.
-    pub(crate) fn of_function(&self, is_volatile: bool, may_commit: bool) -> Self {
+    pub(crate) fn for_function(&self, is_volatile: bool, may_commit: bool) -> Self {
         let snapshot = match &self.snapshot {
             _ if is_volatile => SnapshotChoice::Fresh,
             SnapshotChoice::Fresh => SnapshotChoice::Shared(Arc::default()),
             callers => callers.clone(),
         };
-        CallScope { depth: self.depth, tables: Vec::new(), is_atomic: self.is_atomic || !may_commit, snapshot }
+        CallScope {
+            trigger_depth: self.trigger_depth,
+            transition_tables: Vec::new(),
+            is_atomic: self.is_atomic || !may_commit,
+            snapshot,
+        }
     }
 
     /// Runs `analyse`, in which the names of this scope's transition tables are known.
-    pub(crate) fn analysing<T>(&self, analyse: impl FnOnce() -> T) -> T {
-        ANALYSED_TABLES.with_borrow_mut(|tables| tables.clone_from(&self.tables));
-        let _tables = AnalysedTables;
+    pub(crate) fn with_transition_tables<T>(&self, analyse: impl FnOnce() -> T) -> T {
+        ANALYSED_TABLES.with_borrow_mut(|tables| tables.clone_from(&self.transition_tables));
+        let _tables = TransitionTablesGuard;
         analyse()
     }
 
@@ -110,7 +119,7 @@ impl CallScope {
     pub(crate) fn transition_relation(&self, name: &str) -> Option<u32> {
         let find =
             |tables: &Vec<TransitionTable>| tables.iter().find(|table| table.name == name).map(|table| table.relation);
-        find(&self.tables).or_else(|| ANALYSED_TABLES.with_borrow(find))
+        find(&self.transition_tables).or_else(|| ANALYSED_TABLES.with_borrow(find))
     }
 
     /// The snapshot that a statement must read at.

@@ -7,10 +7,10 @@ pub(crate) const OID: u32 = 6159;
 
 /// Returns the function's records.
 pub(crate) fn rows() -> Vec<Value> {
-    include_str!("catalog_keys.txt").lines().filter(|line| !line.starts_with('#')).filter_map(record).collect()
+    include_str!("catalog_keys.txt").lines().filter(|line| !line.starts_with('#')).filter_map(parse_record).collect()
 }
 
-fn record(line: &str) -> Option<Value> {
+fn parse_record(line: &str) -> Option<Value> {
     let fields = Vec::from_iter(line.split(','));
     let [table, columns, referenced, keys, is_array, is_optional] = fields[..] else { return None };
     let names =

@@ -15,7 +15,7 @@ pub(crate) const OID: u32 = 16_100;
 const COLUMNS: [u32; 3] = [oid::TEXT; 3];
 
 /// The function's row of `pg_proc`, with `offset` added to its oid.
-pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
+pub(crate) fn proc_row(offset: u32, lang: u32) -> ProcRow {
     ProcRow {
         oid: offset + OID,
         name: NAME,
@@ -43,7 +43,7 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
 
 /// Asks the session to check the consistency of the table given in `arguments`, and returns one row for each fault
 /// found.
-pub(crate) fn faults(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
+pub(crate) fn find_inconsistencies(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let Value::Array(fields) = host.call(NAME, &[oid::OID], arguments, oid::TEXT_ARRAY)? else { return Ok(Vec::new()) };
     let row = |fields: &[Option<Value>]| {
         Value::Record(Box::new(Record::new(COLUMNS.to_vec(), fields.iter().flatten().cloned().collect())))

@@ -26,19 +26,19 @@ const ARRAY_HEADER: usize = 16;
 const MAX_ALIGN: usize = 8;
 
 /// Returns the `pg_proc` row of the variant [`STORED_OID`].
-pub(crate) fn stored_row(lang: u32) -> Option<ProcRow> {
+pub(crate) fn stored_variant_row(lang: u32) -> Option<ProcRow> {
     builtin::proc_by_oid(OID).map(|row| ProcRow { oid: OWN_FUNCTIONS + STORED_OID, namespace: 0, lang, ..*row })
 }
 
 /// Redirects the calls whose argument is a column of a table to the variant [`STORED_OID`].
-pub(crate) fn mark_stored(query: &mut Query) {
+pub(crate) fn use_stored_variant(query: &mut Query) {
     let is_call = |oid: u32| oid == OID || oid == OWN_FUNCTIONS + OID;
     let mut stored = Vec::new();
     for expr in query.exprs() {
         expr.find(0, &mut |expr, depth| {
             if let (ExprKind::Func(call), 0) = (&expr.kind, depth)
                 && is_call(call.oid)
-                && call.args.iter().all(|argument| is_stored(argument, query))
+                && call.args.iter().all(|argument| is_table_column(argument, query))
             {
                 stored.push(call.args.clone());
             }
@@ -59,16 +59,16 @@ pub(crate) fn mark_stored(query: &mut Query) {
 }
 
 /// Returns whether `expr` is a column of a table, also through subqueries and views.
-fn is_stored(expr: &Expr, query: &Query) -> bool {
+fn is_table_column(expr: &Expr, query: &Query) -> bool {
     match &expr.kind {
-        ExprKind::Relabel(inner, _) => is_stored(inner, query),
+        ExprKind::Relabel(inner, _) => is_table_column(inner, query),
         ExprKind::Var(var) if var.levels_up > 0 => var.attnum > 0,
         ExprKind::Var(var) => {
             let (Some(relation), Ok(at)) = (query.relations.get(var.relation), usize::try_from(var.attnum - 1)) else {
                 return false;
             };
             match &relation.subquery {
-                Some(inner) => inner.targets.get(at).is_some_and(|target| is_stored(&target.expr, inner)),
+                Some(inner) => inner.targets.get(at).is_some_and(|target| is_table_column(&target.expr, inner)),
                 None => relation.oid != 0,
             }
         }
@@ -77,13 +77,13 @@ fn is_stored(expr: &Expr, query: &Query) -> bool {
 }
 
 /// Implements `pg_column_size` for a computed value.
-pub(crate) fn of_computed(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(crate) fn computed_value_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     measure(call, arguments, |argument_type, value| size(type_of(argument_type)?, value))
 }
 
 /// Implements `pg_column_size` for a column of a table.
-pub(crate) fn of_stored(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    measure(call, arguments, |argument_type, value| append_field(0, argument_type, value))
+pub(crate) fn stored_value_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    measure(call, arguments, |argument_type, value| field_end_offset(0, argument_type, value))
 }
 
 fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result<usize>) -> Result<Value> {
@@ -95,14 +95,14 @@ fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result
     }
 }
 
-fn unsupported(type_oid: u32) -> rupg_common::Error {
+fn unsupported_error(type_oid: u32) -> rupg_common::Error {
     not_yet(&format!("pg_column_size of type {}", rupg_analyze::types::name(type_oid)))
 }
 
 /// Returns the base type of `type_oid`. Fails with 0A000 for an extension's type that is not stored as its text.
 fn type_of(type_oid: u32) -> Result<&'static TypeRow> {
-    let is_known = base_type::below(type_oid).is_none_or(|(_, base_type)| base_type.is_text);
-    builtin::type_by_oid(rupg_func::base_type(type_oid)).filter(|_| is_known).ok_or_else(|| unsupported(type_oid))
+    let is_known = base_type::find_through_domains(type_oid).is_none_or(|(_, base_type)| base_type.is_text);
+    builtin::type_by_oid(rupg_func::base_type(type_oid)).filter(|_| is_known).ok_or_else(|| unsupported_error(type_oid))
 }
 
 fn alignment(type_row: &TypeRow) -> usize {
@@ -115,7 +115,7 @@ fn alignment(type_row: &TypeRow) -> usize {
 }
 
 /// Returns the offset at which a row's field ends, if the previous one ends at `offset`.
-fn append_field(offset: usize, type_oid: u32, value: &Value) -> Result<usize> {
+fn field_end_offset(offset: usize, type_oid: u32, value: &Value) -> Result<usize> {
     if value.is_null() {
         return Ok(offset);
     }
@@ -149,9 +149,9 @@ fn size(type_row: &TypeRow, value: &Value) -> Result<usize> {
             let bitmap = if row.values.iter().any(Value::is_null) { row.values.len().div_ceil(8) } else { 0 };
             let mut fields = row.types.iter().zip(&row.values);
             let header = (ROW_HEADER + bitmap).next_multiple_of(MAX_ALIGN);
-            fields.try_fold(header, |offset, (field_type, value)| append_field(offset, *field_type, value))?
+            fields.try_fold(header, |offset, (field_type, value)| field_end_offset(offset, *field_type, value))?
         }
-        _ => return Err(unsupported(type_row.oid)),
+        _ => return Err(unsupported_error(type_row.oid)),
     })
 }
 
@@ -175,16 +175,16 @@ fn array_size(element: &TypeRow, array: &Array<Value>) -> Result<usize> {
 
 /// A range has its type's oid, its finite bounds, and a byte of flags.
 fn range_size(type_oid: u32, range: &Range) -> Result<usize> {
-    let subtype = builtin::range_subtype(type_oid).ok_or_else(|| unsupported(type_oid))?;
-    let lower = append_field(HEADER + 4, subtype, &range.lower)?;
-    Ok(append_field(lower, subtype, &range.upper)? + 1)
+    let subtype = builtin::range_subtype(type_oid).ok_or_else(|| unsupported_error(type_oid))?;
+    let lower = field_end_offset(HEADER + 4, subtype, &range.lower)?;
+    Ok(field_end_offset(lower, subtype, &range.upper)? + 1)
 }
 
 /// The size of an item of a `jsonb` container, and whether it starts at a multiple of 4.
-type JsonItem = (usize, bool);
+type JsonItemSize = (usize, bool);
 
 /// A container has a header of 4 bytes, 4 more for each item, and then the items. An object's keys come first.
-fn container_size(items: &[JsonItem], is_object: bool) -> usize {
+fn container_size(items: &[JsonItemSize], is_object: bool) -> usize {
     let is_key = |at: usize| is_object && at.is_multiple_of(2);
     let keys: usize = (0..items.len()).filter(|at| is_key(*at)).map(|at| items[at].0).sum();
     let values = (0..items.len()).filter(|at| !is_key(*at)).map(|at| items[at]);
@@ -195,7 +195,7 @@ fn container_size(items: &[JsonItem], is_object: bool) -> usize {
 
 /// Returns the size of the `jsonb` value with this normalised text. A lone scalar is stored as an array of one item.
 fn jsonb_size(text: &str) -> Result<usize> {
-    let (mut rest, mut outer, mut items) = (text.as_bytes(), Vec::new(), Vec::<JsonItem>::new());
+    let (mut rest, mut outer, mut items) = (text.as_bytes(), Vec::new(), Vec::<JsonItemSize>::new());
     while let Some((first, after)) = rest.split_first() {
         let before = std::mem::replace(&mut rest, after);
         let word = || before.iter().position(|byte| b",]}".contains(byte)).unwrap_or(before.len());

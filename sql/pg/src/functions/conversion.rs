@@ -19,57 +19,57 @@ fn encoding_by_name(name: &Value) -> Option<Encoding> {
     Encoding::named(name.as_str()?).ok().flatten()
 }
 
-fn multibyte(name: &Value) -> Option<Encoding> {
+fn multibyte_encoding(name: &Value) -> Option<Encoding> {
     encoding_by_name(name).filter(|encoding| encoding.is_multibyte())
 }
 
-fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     rupg_func::kernel(function).ok_or_else(|| Error::internal("a conversion function has no body"))?(call, arguments)
 }
 
-fn decoded(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {
-    from.count(bytes)?;
+fn validate_and_decode(bytes: &[u8], from: Encoding) -> Result<Vec<u8>> {
+    from.count_characters(bytes)?;
     Ok(from.decode(bytes)?.into_owned())
 }
 
 pub(crate) fn length(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match arguments {
-        [Value::Bytea(bytes), name] if let Some(encoding) = multibyte(name) => {
-            Ok(Value::Int4(encoding.count(bytes)?.try_into().unwrap_or(i32::MAX)))
+        [Value::Bytea(bytes), name] if let Some(encoding) = multibyte_encoding(name) => {
+            Ok(Value::Int4(encoding.count_characters(bytes)?.try_into().unwrap_or(i32::MAX)))
         }
-        _ => built_in(LENGTH, call, arguments),
+        _ => call_builtin(LENGTH, call, arguments),
     }
 }
 
 pub(crate) fn convert_from(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match arguments {
-        [Value::Bytea(bytes), name] if let Some(from) = multibyte(name) => {
-            Ok(Value::Text(String::from_utf8_lossy(&decoded(bytes, from)?).into_owned()))
+        [Value::Bytea(bytes), name] if let Some(from) = multibyte_encoding(name) => {
+            Ok(Value::Text(String::from_utf8_lossy(&validate_and_decode(bytes, from)?).into_owned()))
         }
-        _ => built_in(CONVERT_FROM, call, arguments),
+        _ => call_builtin(CONVERT_FROM, call, arguments),
     }
 }
 
 pub(crate) fn convert_to(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match arguments {
-        [Value::Text(text), name] if let Some(to) = multibyte(name) => {
+        [Value::Text(text), name] if let Some(to) = multibyte_encoding(name) => {
             Ok(Value::Bytea(to.encode(text.as_bytes())?.into_owned()))
         }
-        _ => built_in(CONVERT_TO, call, arguments),
+        _ => call_builtin(CONVERT_TO, call, arguments),
     }
 }
 
 pub(crate) fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let is_utf8 = |name: &Value| encoding_by_name(name) == Some(Encoding::default());
     match arguments {
-        [Value::Bytea(bytes), from, to] if let (Some(from), true) = (multibyte(from), is_utf8(to)) => {
-            decoded(bytes, from).map(Value::Bytea)
+        [Value::Bytea(bytes), from, to] if let (Some(from), true) = (multibyte_encoding(from), is_utf8(to)) => {
+            validate_and_decode(bytes, from).map(Value::Bytea)
         }
-        [Value::Bytea(bytes), from, to] if let (true, Some(to)) = (is_utf8(from), multibyte(to)) => {
+        [Value::Bytea(bytes), from, to] if let (true, Some(to)) = (is_utf8(from), multibyte_encoding(to)) => {
             // Counting the characters checks that the bytes are UTF-8.
-            built_in(LENGTH, call, &arguments[..2])?;
+            call_builtin(LENGTH, call, &arguments[..2])?;
             Ok(Value::Bytea(to.encode(bytes)?.into_owned()))
         }
-        _ => built_in(CONVERT, call, arguments),
+        _ => call_builtin(CONVERT, call, arguments),
     }
 }

@@ -14,7 +14,7 @@ pub(crate) const OID: u32 = 9955;
 const ARGUMENTS: &[u32] = &[oid::TEXT, oid::OID, oid::BOOL];
 
 /// Returns the function's `pg_proc` row. It is in no schema, so statements cannot call it by name.
-pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
+pub(crate) fn proc_row(offset: u32, lang: u32) -> ProcRow {
     ProcRow {
         oid: offset + OID,
         name: NAME,
@@ -23,7 +23,7 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
         nargs: 3,
         argtypes: ARGUMENTS,
         rettype: oid::BYTEA,
-        ..json_subscripts::row(offset, lang)
+        ..json_subscripts::proc_row(offset, lang)
     }
 }
 

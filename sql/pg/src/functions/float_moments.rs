@@ -8,7 +8,7 @@ use rupg_types::{Array, Value};
 /// The `pg_proc.oid` of `float8_combine`.
 pub(crate) const COMBINE: u32 = 276;
 
-fn moments(state: Option<&Value>) -> Result<[f64; 3]> {
+fn decode_state(state: Option<&Value>) -> Result<[f64; 3]> {
     if let Some(Value::Array(array)) = state
         && let ([_], [Some(Value::Float8(count)), Some(Value::Float8(sum)), Some(Value::Float8(squares))]) =
             (&array.dims[..], &array.values[..])
@@ -20,7 +20,7 @@ fn moments(state: Option<&Value>) -> Result<[f64; 3]> {
 
 /// Merges two states by the formula of Chan, Golub and LeVeque. Fails with 22003 on overflow.
 pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (one, other) = (moments(arguments.first())?, moments(arguments.get(1))?);
+    let (one, other) = (decode_state(arguments.first())?, decode_state(arguments.get(1))?);
     let merged = if one[0] == 0.0 {
         other
     } else if other[0] == 0.0 {

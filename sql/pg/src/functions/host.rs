@@ -181,7 +181,7 @@ pub trait Host {
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], result_type: u32) -> Result<Value>;
     /// Calls a function that the session implements and that returns records. Returns the fields of each record.
     fn rows(&self, name: &str, _arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
-        refused(&format!("the function {name}"))
+        unsupported_here(&format!("the function {name}"))
     }
 }
 
@@ -211,7 +211,7 @@ pub fn is_about_row(state: &str) -> bool {
 /// The host for expressions that are evaluated without a session. Requests that need a session fail with 0A000.
 pub struct NoHost;
 
-fn refused<T>(description: &str) -> Result<T> {
+fn unsupported_here<T>(description: &str) -> Result<T> {
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} in this place is not supported yet")))
 }
 
@@ -226,25 +226,25 @@ impl Host for NoHost {
         Ok(())
     }
     fn next_value(&self, _: &str, _: &str) -> Result<i64> {
-        refused("a sequence")
+        unsupported_here("a sequence")
     }
     fn current_value(&self, _: Option<(&str, &str)>) -> Result<i64> {
-        refused("a sequence")
+        unsupported_here("a sequence")
     }
     fn set_value(&self, _: &str, _: &str, _: i64, _: bool) -> Result<i64> {
-        refused("a sequence")
+        unsupported_here("a sequence")
     }
     fn interrupted(&self) -> Result<()> {
         self.reserve(0)
     }
     fn reserve(&self, bytes: usize) -> Result<()> {
-        crate::functions::interrupt::reserve(bytes)
+        crate::functions::interrupt::check_allocation(bytes)
     }
     fn notice(&self, _: Error) {}
     fn call_scope(&self) -> &CallScope {
         CallScope::top_level()
     }
     fn call(&self, name: &str, _: &[u32], _: &[Value], _: u32) -> Result<Value> {
-        refused(&format!("the function {name}"))
+        unsupported_here(&format!("the function {name}"))
     }
 }

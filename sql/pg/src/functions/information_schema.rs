@@ -10,16 +10,16 @@ use rupg_types::{Record, Value, oid};
 use crate::{catalog::types, oids::INFORMATION_SCHEMA, relations};
 
 /// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
-type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;
+type TypmodFunction = fn(u32, i32, &dyn Session) -> Option<Value>;
 
 /// For each function: its `pg_proc.oid` in PostgreSQL 15.18, name, result type and implementation.
-const OF_TYPES: [(u32, &str, u32, OfType); 7] = [
-    (13_212, "_pg_char_max_length", oid::INT4, |of, modifier, _| characters(of, modifier).map(Value::Int4)),
-    (13_213, "_pg_char_octet_length", oid::INT4, |of, modifier, _| octets(of, modifier).map(Value::Int4)),
-    (13_215, "_pg_numeric_precision", oid::INT4, |of, modifier, _| precision(of, modifier).map(Value::Int4)),
-    (13_216, "_pg_numeric_precision_radix", oid::INT4, |of, _, _| radix(of).map(Value::Int4)),
-    (13_217, "_pg_numeric_scale", oid::INT4, |of, modifier, _| scale(of, modifier).map(Value::Int4)),
-    (13_218, "_pg_datetime_precision", oid::INT4, |of, modifier, _| fraction(of, modifier).map(Value::Int4)),
+const OF_TYPES: [(u32, &str, u32, TypmodFunction); 7] = [
+    (13_212, "_pg_char_max_length", oid::INT4, |of, modifier, _| char_max_length(of, modifier).map(Value::Int4)),
+    (13_213, "_pg_char_octet_length", oid::INT4, |of, modifier, _| char_octet_length(of, modifier).map(Value::Int4)),
+    (13_215, "_pg_numeric_precision", oid::INT4, |of, modifier, _| numeric_precision(of, modifier).map(Value::Int4)),
+    (13_216, "_pg_numeric_precision_radix", oid::INT4, |of, _, _| numeric_precision_radix(of).map(Value::Int4)),
+    (13_217, "_pg_numeric_scale", oid::INT4, |of, modifier, _| numeric_scale(of, modifier).map(Value::Int4)),
+    (13_218, "_pg_datetime_precision", oid::INT4, |of, modifier, _| datetime_precision(of, modifier).map(Value::Int4)),
     (13_219, "_pg_interval_type", oid::TEXT, |of, modifier, session| {
         interval_fields(of, modifier, session).map(Value::Text)
     }),
@@ -41,7 +41,7 @@ const CHARACTER_BYTES: i32 = 4;
 const DEFAULT_FRACTION: i32 = 6;
 const NO_FRACTION: i32 = 0xFFFF;
 
-fn characters(type_oid: u32, modifier: i32) -> Option<i32> {
+fn char_max_length(type_oid: u32, modifier: i32) -> Option<i32> {
     match type_oid {
         _ if modifier == -1 => None,
         oid::BPCHAR | oid::VARCHAR => Some(modifier - 4),
@@ -50,15 +50,15 @@ fn characters(type_oid: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-fn octets(type_oid: u32, modifier: i32) -> Option<i32> {
+fn char_octet_length(type_oid: u32, modifier: i32) -> Option<i32> {
     match type_oid {
         oid::TEXT | oid::BPCHAR | oid::VARCHAR if modifier == -1 => Some(TEXT_BYTES),
-        oid::BPCHAR | oid::VARCHAR => characters(type_oid, modifier).map(|length| length * CHARACTER_BYTES),
+        oid::BPCHAR | oid::VARCHAR => char_max_length(type_oid, modifier).map(|length| length * CHARACTER_BYTES),
         _ => None,
     }
 }
 
-fn precision(type_oid: u32, modifier: i32) -> Option<i32> {
+fn numeric_precision(type_oid: u32, modifier: i32) -> Option<i32> {
     match type_oid {
         oid::INT2 => Some(16),
         oid::INT4 => Some(32),
@@ -70,7 +70,7 @@ fn precision(type_oid: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-fn radix(type_oid: u32) -> Option<i32> {
+fn numeric_precision_radix(type_oid: u32) -> Option<i32> {
     match type_oid {
         oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 => Some(2),
         oid::NUMERIC => Some(10),
@@ -78,7 +78,7 @@ fn radix(type_oid: u32) -> Option<i32> {
     }
 }
 
-fn scale(type_oid: u32, modifier: i32) -> Option<i32> {
+fn numeric_scale(type_oid: u32, modifier: i32) -> Option<i32> {
     match type_oid {
         oid::INT2 | oid::INT4 | oid::INT8 => Some(0),
         oid::NUMERIC if modifier != -1 => Some((modifier - 4) & 0xFFFF),
@@ -86,7 +86,7 @@ fn scale(type_oid: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-fn fraction(type_oid: u32, modifier: i32) -> Option<i32> {
+fn datetime_precision(type_oid: u32, modifier: i32) -> Option<i32> {
     match type_oid {
         oid::DATE => Some(0),
         oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ if modifier < 0 => Some(DEFAULT_FRACTION),
@@ -99,7 +99,7 @@ fn fraction(type_oid: u32, modifier: i32) -> Option<i32> {
 
 /// Returns the field restriction of an interval type, such as `DAY TO SECOND(3)` for `interval day to second(3)`.
 fn interval_fields(type_oid: u32, modifier: i32, session: &dyn Session) -> Option<String> {
-    let type_name = (type_oid == oid::INTERVAL).then(|| types::shown_with(type_oid, modifier, session))?;
+    let type_name = (type_oid == oid::INTERVAL).then(|| types::format_with_typmod(type_oid, modifier, session))?;
     let rest = type_name
         .strip_prefix("interval")?
         .trim_start_matches(|letter: char| "()".contains(letter) || letter.is_ascii_digit());
@@ -113,7 +113,7 @@ fn field<'a>(row: &'a Value, table: &str, column: &str) -> Option<&'a Value> {
     row.values.get(at).filter(|_| row.values.len() == table.columns.len())
 }
 
-fn through_domain(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Option<Value> {
+fn true_type_field(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Option<Value> {
     let [column, type_argument] = arguments else { return None };
     let is_domain = *field(type_argument, "pg_type", "typtype")? == Value::Char(b'd');
     if is_domain { field(type_argument, "pg_type", of_domain) } else { field(column, "pg_attribute", of_column) }
@@ -122,7 +122,7 @@ fn through_domain(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Opt
 
 /// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
 /// is the oid of their language.
-pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
+pub(crate) fn proc_rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     let row = move |number: u32, name, rettype| ProcRow {
         oid: offset + number,
         name,
@@ -169,7 +169,7 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
 }
 
 /// Returns whether the oid is that of one of this module's functions.
-pub(crate) fn is_one(function: u32) -> bool {
+pub(crate) fn is_helper_function(function: u32) -> bool {
     function == EXPAND_ARRAY
         || OF_TYPES.iter().any(|(candidate, ..)| *candidate == function)
         || OF_COLUMNS.iter().any(|(candidate, ..)| *candidate == function)
@@ -191,7 +191,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
         return Some((1..).zip(&array.values).map(row).collect());
     }
     if let Some((.., columns)) = OF_COLUMNS.iter().find(|(candidate, ..)| *candidate == function) {
-        return Some(vec![through_domain(arguments, *columns).unwrap_or(Value::Null)]);
+        return Some(vec![true_type_field(arguments, *columns).unwrap_or(Value::Null)]);
     }
     let (.., value) = OF_TYPES.iter().find(|(candidate, ..)| *candidate == function)?;
     let [Value::Oid(type_oid), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
@@ -208,7 +208,7 @@ mod tests {
         let call_with = |name: &str, type_oid: u32, modifier: i32| {
             let (number, ..) = OF_TYPES.iter().find(|(_, candidate, ..)| *candidate == name).unwrap();
             let session_snapshot = SessionSnapshot::default();
-            let session = Runtime::about(&session_snapshot, type_oid);
+            let session = Runtime::for_type_io(&session_snapshot, type_oid);
             let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
             call(*number, &by, &[Value::Oid(type_oid), Value::Int4(modifier)]).unwrap().remove(0)
         };

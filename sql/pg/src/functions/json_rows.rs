@@ -10,7 +10,7 @@ use rupg_func::{Call, Session, type_error};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
 
-use crate::compat::column_definitions::{self, Field};
+use crate::compat::column_definitions::{self, ResultColumn};
 
 /// The signature of a function that converts JSON to rows, such as `json_populate_record`.
 #[derive(Clone, Copy, Debug)]
@@ -22,51 +22,58 @@ pub(crate) struct Signature {
     /// missing from the JSON object.
     has_base: bool,
     /// True for the `…_recordset` functions, which take a JSON array of objects and return a set of rows.
-    set: bool,
+    returns_set: bool,
 }
 
-const fn form(oid: u32, name: &'static str, has_base: bool, set: bool) -> Signature {
-    Signature { oid, name, has_base, set }
+const fn signature(oid: u32, name: &'static str, has_base: bool, set: bool) -> Signature {
+    Signature { oid, name, has_base, returns_set: set }
 }
 
 pub(crate) const FORMS: [Signature; 8] = [
-    form(3960, "json_populate_record", true, false),
-    form(3961, "json_populate_recordset", true, true),
-    form(3204, "json_to_record", false, false),
-    form(3205, "json_to_recordset", false, true),
-    form(3209, "jsonb_populate_record", true, false),
-    form(3475, "jsonb_populate_recordset", true, true),
-    form(3490, "jsonb_to_record", false, false),
-    form(3491, "jsonb_to_recordset", false, true),
+    signature(3960, "json_populate_record", true, false),
+    signature(3961, "json_populate_recordset", true, true),
+    signature(3204, "json_to_record", false, false),
+    signature(3205, "json_to_recordset", false, true),
+    signature(3209, "jsonb_populate_record", true, false),
+    signature(3475, "jsonb_populate_recordset", true, true),
+    signature(3490, "jsonb_to_record", false, false),
+    signature(3491, "jsonb_to_recordset", false, true),
 ];
 
 /// Runs `form`, a JSON-to-row function such as `json_populate_record`, and returns its rows.
-pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
+pub(crate) fn populate_rows(
+    form: Signature,
+    call: &Call<'_>,
+    arguments: &[Value],
+    env: &dyn Env,
+) -> Result<Vec<Value>> {
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
-    let definitions = column_definitions::of_call(form.oid, arguments);
+    let definitions = column_definitions::from_call(form.oid, arguments);
     // If the column definition list has only one column, the rupg library expects that column's value rather than a
     // row.
-    let bare = !form.set && definitions.as_ref().is_some_and(|definitions| definitions.len() == 1);
+    let bare = !form.returns_set && definitions.as_ref().is_some_and(|definitions| definitions.len() == 1);
     let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, definitions) {
-        (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
+        (Some(fields), ..) => {
+            fields.into_iter().map(|(name, oid, type_mod)| ResultColumn { name, oid, type_mod }).collect()
+        }
         (None, Some(base), definitions) => {
-            let fields = of_record(base);
+            let fields = record_fields(base);
             definitions.map_or(Ok(()), |definitions| column_definitions::check(&base.types, &definitions))?;
             fields
         }
         (None, None, Some(definitions)) => definitions,
-        (None, None, None) => return Err(no_columns(form)),
+        (None, None, None) => return Err(unknown_row_type_error(form)),
     };
     let Some(Value::Text(json)) = arguments.get(at) else {
         let base_record = base.map_or(Value::Null, |base| Value::Record(Box::new(base.clone())));
-        return Ok(if form.set { Vec::new() } else { vec![base_record] });
+        return Ok(if form.returns_set { Vec::new() } else { vec![base_record] });
     };
     let tree = JsonTree::parse(json).map_err(type_error)?;
     let filling = RecordPopulator { tree: &tree, session: call.session, env };
-    if !form.set {
-        let row = filling.composite(0, call.ret, &fields, base)?;
+    if !form.returns_set {
+        let row = filling.populate_composite(0, call.ret, &fields, base)?;
         return Ok(match row {
             Value::Record(row) if bare => row.values,
             row => vec![row],
@@ -78,15 +85,15 @@ pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &
         return Err(wrong(format!("cannot call {} on {kind}", form.name)));
     };
     let row = |at: &usize| match tree.item(*at) {
-        JsonItem::Object(_) => filling.composite(*at, call.ret, &fields, base),
+        JsonItem::Object(_) => filling.populate_composite(*at, call.ret, &fields, base),
         _ => Err(wrong(format!("argument of {} must be an array of objects", form.name))),
     };
     items.iter().map(row).collect()
 }
 
-fn of_record(record: &Record) -> Vec<Field> {
+fn record_fields(record: &Record) -> Vec<ResultColumn> {
     let name = |at: usize| record.names.as_ref().and_then(|names| names.get(at).cloned());
-    let field = |(at, oid): (usize, &u32)| Field {
+    let field = |(at, oid): (usize, &u32)| ResultColumn {
         name: name(at).unwrap_or_else(|| format!("f{}", at + 1)),
         oid: *oid,
         type_mod: -1,
@@ -94,7 +101,7 @@ fn of_record(record: &Record) -> Vec<Field> {
     record.types.iter().enumerate().map(field).collect()
 }
 
-fn no_columns(form: Signature) -> Error {
+fn unknown_row_type_error(form: Signature) -> Error {
     let message = format!("could not determine row type for result of {}", form.name);
     let call = "call the function in the FROM clause using a column definition list.";
     let hint = if form.has_base {
@@ -119,17 +126,17 @@ struct ArrayReader<'a> {
     oid: u32,
     type_mod: i32,
     /// The number of dimensions, known once the first non-array element has been seen.
-    depth: Option<usize>,
+    dimension_count: Option<usize>,
     /// The length of each array dimension, once known. The next field, `read`, counts the elements read so far in each
     /// dimension.
     lengths: Vec<Option<i32>>,
-    read: Vec<i32>,
+    element_counts: Vec<i32>,
     values: Vec<Option<Value>>,
 }
 
 impl RecordPopulator<'_> {
     /// Converts the JSON object at node `at` to a row of a named composite type, or of `record`.
-    fn composite(&self, at: usize, row: u32, fields: &[Field], base: Option<&Record>) -> Result<Value> {
+    fn populate_composite(&self, at: usize, row: u32, fields: &[ResultColumn], base: Option<&Record>) -> Result<Value> {
         let JsonItem::Object(members) = self.tree.item(at) else {
             let kind = if matches!(self.tree.item(at), JsonItem::Array(_)) { "an array" } else { "a scalar" };
             let message = format!("cannot call populate_composite on {kind}");
@@ -146,14 +153,14 @@ impl RecordPopulator<'_> {
             let before = base.and_then(|base| base.values.get(number));
             record.values.push(match (found, before) {
                 (None, Some(before)) => before.clone(),
-                _ => self.value(found, field, before)?,
+                _ => self.populate_field(found, field, before)?,
             });
         }
-        self.checked(row, Value::Record(Box::new(record)))
+        self.check_domain(row, Value::Record(Box::new(record)))
     }
 
     /// Checks the constraints of a domain type, and returns the value. Fails with 23514 or 23502 on a violation.
-    fn checked(&self, type_oid: u32, value: Value) -> Result<Value> {
+    fn check_domain(&self, type_oid: u32, value: Value) -> Result<Value> {
         match self.session.input_checks(type_oid, &value)? {
             Some(error) => Err(error),
             None => Ok(value),
@@ -162,13 +169,13 @@ impl RecordPopulator<'_> {
 
     /// Converts a JSON value to the type of the column `field`. `found` is the node of the JSON member whose key is the
     /// column's name, or `None` if there is no such member.
-    fn value(&self, found: Option<usize>, field: &Field, before: Option<&Value>) -> Result<Value> {
-        let Field { name, oid: field_type, type_mod } = field;
+    fn populate_field(&self, found: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
+        let ResultColumn { name, oid: field_type, type_mod } = field;
         let row = builtin::type_by_oid(*field_type);
         if let Some(domain) = row.filter(|row| row.kind == b'd') {
             let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
-            let base = Field { name: name.clone(), oid: domain.base, type_mod };
-            return self.checked(*field_type, self.value(found, &base, before)?);
+            let base = ResultColumn { name: name.clone(), oid: domain.base, type_mod };
+            return self.check_domain(*field_type, self.populate_field(found, &base, before)?);
         }
         let Some(at) = found.filter(|at| !matches!(self.tree.item(*at), JsonItem::Null)) else {
             return Ok(Value::Null);
@@ -176,18 +183,18 @@ impl RecordPopulator<'_> {
         let is_string = matches!(self.tree.item(at), JsonItem::String(_));
         let element = row.filter(|row| row.category == b'A' && row.elem != 0).map(|row| row.elem);
         match (element, row_type_fields(self.env, *field_type)) {
-            (Some(element), _) if !is_string => self.array(at, name, element, *type_mod),
+            (Some(element), _) if !is_string => self.populate_array(at, name, element, *type_mod),
             (_, Some(fields)) if !is_string => {
-                let field = |(name, oid, type_mod)| Field { name, oid, type_mod };
-                let fields: Vec<Field> = fields.into_iter().map(field).collect();
+                let field = |(name, oid, type_mod)| ResultColumn { name, oid, type_mod };
+                let fields: Vec<ResultColumn> = fields.into_iter().map(field).collect();
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
-                self.composite(at, *field_type, &fields, before)
+                self.populate_composite(at, *field_type, &fields, before)
             }
-            _ => self.checked(*field_type, self.scalar(at, *field_type, *type_mod)?),
+            _ => self.check_domain(*field_type, self.populate_scalar(at, *field_type, *type_mod)?),
         }
     }
 
-    fn scalar(&self, at: usize, type_oid: u32, type_mod: i32) -> Result<Value> {
+    fn populate_scalar(&self, at: usize, type_oid: u32, type_mod: i32) -> Result<Value> {
         let text = match self.tree.item(at) {
             JsonItem::String(text) if !matches!(type_oid, oid::JSON | oid::JSONB) => text,
             _ => self.tree.text(at),
@@ -195,10 +202,17 @@ impl RecordPopulator<'_> {
         crate::extensions::base_type::forms::input(type_oid, text, type_mod, self.session)
     }
 
-    fn array(&self, at: usize, key: &str, oid: u32, type_mod: i32) -> Result<Value> {
-        let mut elements =
-            ArrayReader { key, oid, type_mod, depth: None, lengths: Vec::new(), read: Vec::new(), values: Vec::new() };
-        self.elements(at, 1, &mut elements)?;
+    fn populate_array(&self, at: usize, key: &str, oid: u32, type_mod: i32) -> Result<Value> {
+        let mut elements = ArrayReader {
+            key,
+            oid,
+            type_mod,
+            dimension_count: None,
+            lengths: Vec::new(),
+            element_counts: Vec::new(),
+            values: Vec::new(),
+        };
+        self.populate_dimension(at, 1, &mut elements)?;
         let lengths: Vec<i32> = elements.lengths.iter().map(|length| length.unwrap_or_default()).collect();
         if lengths.contains(&0) {
             return Ok(Value::Array(Box::new(Array::empty())));
@@ -208,27 +222,28 @@ impl RecordPopulator<'_> {
     }
 
     /// Reads the JSON array at node `at` as dimension `level`, counted from 1.
-    fn elements(&self, at: usize, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
-        let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected(level - 1)) };
-        if elements.read.len() < level {
-            elements.read.push(0);
+    fn populate_dimension(&self, at: usize, level: usize, elements: &mut ArrayReader<'_>) -> Result<()> {
+        let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected_array_error(level - 1)) };
+        if elements.element_counts.len() < level {
+            elements.element_counts.push(0);
             elements.lengths.push(None);
         }
         let is_array = |at: &usize| matches!(self.tree.item(*at), JsonItem::Array(_));
-        if elements.depth.is_none() && !items.first().is_some_and(is_array) {
-            elements.depth = Some(level);
+        if elements.dimension_count.is_none() && !items.first().is_some_and(is_array) {
+            elements.dimension_count = Some(level);
         }
         for item in items {
-            if elements.depth == Some(level) {
-                let field = Field { name: elements.key.to_owned(), oid: elements.oid, type_mod: elements.type_mod };
-                let value = self.value(Some(*item), &field, None)?;
+            if elements.dimension_count == Some(level) {
+                let field =
+                    ResultColumn { name: elements.key.to_owned(), oid: elements.oid, type_mod: elements.type_mod };
+                let value = self.populate_field(Some(*item), &field, None)?;
                 elements.values.push((!value.is_null()).then_some(value));
             } else {
-                self.elements(*item, level + 1, elements)?;
+                self.populate_dimension(*item, level + 1, elements)?;
             }
-            elements.read[level - 1] += 1;
+            elements.element_counts[level - 1] += 1;
         }
-        let read = std::mem::take(&mut elements.read[level - 1]);
+        let read = std::mem::take(&mut elements.element_counts[level - 1]);
         match elements.lengths[level - 1] {
             Some(length) if length != read => {
                 Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, "malformed JSON array")
@@ -244,8 +259,8 @@ impl RecordPopulator<'_> {
 
 impl ArrayReader<'_> {
     /// Returns the error for a non-array value where dimension `level` needs an array.
-    fn expected(&self, level: usize) -> Error {
-        let places: String = self.read[..level].iter().map(|place| format!("[{place}]")).collect();
+    fn expected_array_error(&self, level: usize) -> Error {
+        let places: String = self.element_counts[..level].iter().map(|place| format!("[{place}]")).collect();
         let hint = match level {
             0 => format!("See the value of key \"{}\".", self.key),
             _ => format!("See the array element {places} of key \"{}\".", self.key),

@@ -104,7 +104,7 @@ static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
 impl Operator {
     /// Returns the strict built-in operator that the function with this oid implements, if there is one.
     pub fn of_function(function: u32) -> Option<Operator> {
-        BY_FUNCTION.get(&overrides::original(function)).copied()
+        BY_FUNCTION.get(&overrides::original_oid(function)).copied()
     }
 
     /// The operator that an expression calls, and its operands.
@@ -140,7 +140,7 @@ impl Operator {
             true => Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?,
             false => builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?,
         };
-        Some(call(row.code, FuncForm::Operator(row.oid), vec![left.clone(), right.clone()], oid::BOOL))
+        Some(make_call(row.code, FuncForm::Operator(row.oid), vec![left.clone(), right.clone()], oid::BOOL))
     }
 }
 
@@ -148,7 +148,7 @@ fn is_pseudo_type(type_oid: u32) -> bool {
     builtin::type_by_oid(type_oid).is_some_and(|row| row.kind == b'p')
 }
 
-fn call(oid: u32, form: FuncForm, args: Vec<Expr>, result_type: u32) -> Expr {
+fn make_call(oid: u32, form: FuncForm, args: Vec<Expr>, result_type: u32) -> Expr {
     Expr::new(ExprKind::Func(Func { oid, args, form, variadic: false, retset: false }), result_type)
 }
 
@@ -168,7 +168,7 @@ pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
 /// Maps types that sort alike to one common type. For example, all integer types map to `int8`, and `varchar` to
 /// `text`. Types whose comparison depends on session settings, such as `timestamp` and `timestamptz`, stay distinct.
 pub fn order_class(type_oid: u32) -> u32 {
-    if let Some((extension_type, _)) = base_type::below(type_oid) {
+    if let Some((extension_type, _)) = base_type::find_through_domains(type_oid) {
         return extension_type;
     }
     match rupg_func::base_type(type_oid) {
@@ -220,7 +220,7 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     let from = order_class(value.ty);
     let is_datetime = |type_oid| matches!(type_oid, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
     let function = builtin::cast(from, to).filter(|_| from != to && is_datetime(from) && is_datetime(to))?.func;
-    let cast = |value| call(function, FuncForm::ExplicitCast, vec![value], to);
+    let cast = |value| make_call(function, FuncForm::ExplicitCast, vec![value], to);
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
         return Some(cast(value.clone()));
     }
@@ -230,10 +230,11 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     let by_offsets_around = [1, -1].map(|days: i64| {
         let shift = Value::Interval(Interval { time: days * 86_400_000_000, day: 0, month: 0 });
         let shift = Expr::new(ExprKind::Const(shift), oid::INTERVAL);
-        let shifted = cast(call(TIMESTAMPTZ_MI_INTERVAL, FuncForm::Call, vec![value.clone(), shift.clone()], from));
-        call(TIMESTAMP_PL_INTERVAL, FuncForm::Call, vec![shifted, shift], to)
+        let shifted =
+            cast(make_call(TIMESTAMPTZ_MI_INTERVAL, FuncForm::Call, vec![value.clone(), shift.clone()], from));
+        make_call(TIMESTAMP_PL_INTERVAL, FuncForm::Call, vec![shifted, shift], to)
     });
-    Some(call(TIMESTAMP_SMALLER, FuncForm::Call, by_offsets_around.into(), to))
+    Some(make_call(TIMESTAMP_SMALLER, FuncForm::Call, by_offsets_around.into(), to))
 }
 
 /// The least and the greatest `inet` that can lie within the network of `value`.
@@ -241,27 +242,27 @@ pub fn network_bounds(value: &Expr) -> [Expr; 2] {
     const SET_MASKLEN: u32 = 605;
     const NETWORK: u32 = 683;
     const BROADCAST: u32 = 698;
-    let of_value = |function| call(function, FuncForm::Call, vec![value.clone()], oid::INET);
+    let of_value = |function| make_call(function, FuncForm::Call, vec![value.clone()], oid::INET);
     let longest_mask = Expr::new(ExprKind::Const(Value::Int4(-1)), oid::INT4);
-    [of_value(NETWORK), call(SET_MASKLEN, FuncForm::Call, vec![of_value(BROADCAST), longest_mask], oid::INET)]
+    [of_value(NETWORK), make_call(SET_MASKLEN, FuncForm::Call, vec![of_value(BROADCAST), longest_mask], oid::INET)]
 }
 
 /// Builds the call `left(text, count)`.
 pub fn first_characters(text: Expr, count: usize) -> Expr {
     const LEFT: u32 = 3060;
     let count = Expr::new(ExprKind::Const(Value::Int4(count.try_into().unwrap_or(i32::MAX))), oid::INT4);
-    call(LEFT, FuncForm::Call, vec![text, count], oid::TEXT)
+    make_call(LEFT, FuncForm::Call, vec![text, count], oid::TEXT)
 }
 
 /// Returns whether the type is case-insensitive text. Index keys hold its values in lower case.
 pub fn ignores_case(type_oid: u32) -> bool {
-    base_type::below(type_oid).is_some_and(|(_, base_type)| base_type.is_text)
+    base_type::find_through_domains(type_oid).is_some_and(|(_, base_type)| base_type.is_text)
 }
 
 /// If `expr` computes the lower-cased comparison key of a case-insensitive value such as `citext` (see
 /// [`ignores_case`]), returns the expression for that value.
 pub fn case_folded(expr: &Expr) -> Option<&Expr> {
-    base_type::keyed(expr).filter(|argument| ignores_case(argument.ty))
+    base_type::sort_key_operand(expr).filter(|argument| ignores_case(argument.ty))
 }
 
 /// Strips binary-compatible casts from an expression.
@@ -278,11 +279,11 @@ pub fn is_same(left: &Expr, right: &Expr) -> bool {
     match (&left.kind, &right.kind) {
         (ExprKind::Var(left), ExprKind::Var(right)) => left == right,
         (ExprKind::Func(left), ExprKind::Func(right)) if left.oid != right.oid => false,
-        _ => discriminant(&left.kind) == discriminant(&right.kind) && canonical(left) == canonical(right),
+        _ => discriminant(&left.kind) == discriminant(&right.kind) && canonicalize(left) == canonicalize(right),
     }
 }
 
-fn canonical(expr: &Expr) -> Expr {
+fn canonicalize(expr: &Expr) -> Expr {
     let mut expr = expr.clone();
     expr.each_mut(0, &mut |expr, _| {
         while let ExprKind::Relabel(inner, _) = &expr.kind {

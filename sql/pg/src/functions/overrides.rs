@@ -66,7 +66,7 @@ enum Implementation {
     /// A text search function such as `to_tsvector`. Lower-cases the non-ASCII letters of its arguments, and then calls
     /// the rupg library's implementation (see [`text_search`]).
     TextSearch,
-    /// A function that splits a text into text search tokens. Implemented by [`text_search::tokens`].
+    /// A function that splits a text into text search tokens. Implemented by [`text_search::ts_parse_rows`].
     TextTokens,
     /// Matches a text against an array of patterns (`ANY` or `ALL`). Implemented by [`match_array`].
     MatchArray,
@@ -79,7 +79,7 @@ enum Implementation {
     /// A function that converts JSON to rows.
     JsonRows(Signature),
     /// Calls the rupg library after reserving memory for the estimated size of the result.
-    Sized(sizes::Estimate),
+    Sized(sizes::SizeEstimator),
 }
 
 /// The `pg_proc.oid` of `current_setting(text)` and of `current_setting(text, boolean)`.
@@ -114,15 +114,15 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3184, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_gt))),
     (3185, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_le))),
     (3186, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_ge))),
-    (super::column_size::OID, Implementation::Called(super::column_size::of_computed)),
-    (super::column_size::STORED_OID, Implementation::Called(super::column_size::of_stored)),
+    (super::column_size::OID, Implementation::Called(super::column_size::computed_value_size)),
+    (super::column_size::STORED_OID, Implementation::Called(super::column_size::stored_value_size)),
     (super::conversion::LENGTH, Implementation::Called(super::conversion::length)),
     (super::conversion::CONVERT_FROM, Implementation::Called(super::conversion::convert_from)),
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
     (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
-    (2931, Implementation::Called(super::xpath::values)),
-    (2932, Implementation::Called(super::xpath::values)),
+    (2931, Implementation::Called(super::xpath::xpath)),
+    (2932, Implementation::Called(super::xpath::xpath)),
     (2614, Implementation::Called(super::xpath::exists)),
     (3049, Implementation::Called(super::xpath::exists)),
     (3050, Implementation::Called(super::xpath::exists)),
@@ -130,8 +130,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3716, Implementation::TextTokens),
     (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
     (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
-    (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
-    (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
+    (1707, Implementation::Pg15(|arguments| pg15::round_or_trunc(arguments, true))),
+    (1709, Implementation::Pg15(|arguments| pg15::round_or_trunc(arguments, false))),
     // `age(xid)` always returns 0, because FlareDB's transaction ids do not wrap around. Tools that use `age` to find
     // recently changed catalog rows thus see every row as recent, and miss no change.
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
@@ -139,11 +139,14 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1403, Implementation::Called(current_schemas)),
     (cast_marks::OPERAND_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
     (cast_marks::RESULT_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
-    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies)),
-    (partition_classes::CHECKED, Implementation::Called(|call, given| partition_classes::checked(call, given, false))),
+    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies_stored_constraint)),
+    (
+        partition_classes::CHECKED,
+        Implementation::Called(|call, given| partition_classes::satisfies_checked(call, given, false)),
+    ),
     (
         partition_classes::CHECKED_VARIADIC,
-        Implementation::Called(|call, given| partition_classes::checked(call, given, true)),
+        Implementation::Called(|call, given| partition_classes::satisfies_checked(call, given, true)),
     ),
     (320, Implementation::Pg15(pg15::width_bucket)),
     (2170, Implementation::Pg15(pg15::width_bucket)),
@@ -165,7 +168,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1624, Implementation::Pg15(pg15::check_finite)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
-    (3082, Implementation::Set(|_| Ok(extensions::available()))),
+    (3082, Implementation::Set(|_| Ok(extensions::available_extension_rows()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),
@@ -177,32 +180,32 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (315, Implementation::Called(|_, _| Ok(Value::Bool(false)))),
     (3800, Implementation::Called(|_, _| Ok(Value::Null))),
     (3801, Implementation::Called(|_, _| Ok(Value::Null))),
-    (check_table::OID, Implementation::SessionSet(check_table::faults)),
+    (check_table::OID, Implementation::SessionSet(check_table::find_inconsistencies)),
     (3423, Implementation::SessionSet(partition_tree::tree)),
     (3424, Implementation::SessionSet(partition_tree::root)),
     (3425, Implementation::SessionSet(partition_tree::ancestors)),
-    (UNNEST, Implementation::Set(elements)),
+    (UNNEST, Implementation::Set(unnest_rows)),
     (LOWER, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
     (UPPER, Implementation::Text(|text| text.chars().map(upper).collect())),
-    (872, Implementation::Text(capitalized)),
+    (872, Implementation::Text(initcap)),
     (
         1574,
         Implementation::Session(|arguments, sequence| {
-            sequence.of(arguments, |host, schema, name| host.next_value(schema, name))
+            sequence.with_sequence(arguments, |host, schema, name| host.next_value(schema, name))
         }),
     ),
     (
         1575,
         Implementation::Session(|arguments, sequence| {
-            sequence.of(arguments, |host, schema, name| host.current_value(Some((schema, name))))
+            sequence.with_sequence(arguments, |host, schema, name| host.current_value(Some((schema, name))))
         }),
     ),
     (2559, Implementation::Session(|_, sequence| sequence.host.current_value(None).map(Value::Int8))),
-    (1576, Implementation::Session(|arguments, sequence| set_value(arguments, true, sequence))),
+    (1576, Implementation::Session(|arguments, sequence| setval(arguments, true, sequence))),
     (
         1765,
         Implementation::Session(|arguments, sequence| {
-            set_value(arguments, arguments.get(2) == Some(&Value::Bool(true)), sequence)
+            setval(arguments, arguments.get(2) == Some(&Value::Bool(true)), sequence)
         }),
     ),
 ];
@@ -226,12 +229,12 @@ fn replacement(function: u32) -> Option<Implementation> {
     let implementation = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     implementation
         .or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
-        .or_else(|| collations::runtime::body(function).map(Implementation::Called))
+        .or_else(|| collations::runtime::implementation(function).map(Implementation::Called))
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
-            (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
+            (bivariate::AGGREGATES.contains(&function) || bivariate::takes_state_array(function))
                 .then_some(Implementation::Regression)
         })
         .or_else(|| {
@@ -240,18 +243,18 @@ fn replacement(function: u32) -> Option<Implementation> {
                 .find(|candidate| candidate.0 == function)
                 .map(|_| Implementation::SessionRecords)
         })
-        .or_else(|| sizes::estimate(function).map(Implementation::Sized))
+        .or_else(|| sizes::estimator_for(function).map(Implementation::Sized))
         .or_else(|| {
-            (regex_locale::takes_pattern(function) || regex_locale::takes_path(function))
+            (regex_locale::takes_pattern(function) || regex_locale::takes_jsonpath(function))
                 .then_some(Implementation::Regex)
         })
-        .or_else(|| text_search::input_of(function).map(|_| Implementation::TextSearch))
+        .or_else(|| text_search::input_kind(function).map(|_| Implementation::TextSearch))
 }
 
 /// Returns whether this is FlareDB's replacement of a built-in function whose result depends on the collation.
 pub(crate) fn uses_collation(function: u32) -> bool {
-    let oid = original(function);
-    is_own(function)
+    let oid = original_oid(function);
+    is_override(function)
         && (oid == MATCH_ARRAY
             || regex_locale::takes_pattern(oid)
             || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
@@ -259,12 +262,12 @@ pub(crate) fn uses_collation(function: u32) -> bool {
 
 /// Returns whether a call for which [`uses_collation`] holds changes the case of whole texts, as `lower` and ILIKE do.
 pub(crate) fn changes_case(call: &Func) -> bool {
-    let oid = matching_operator(call).unwrap_or(original(call.oid));
+    let oid = array_match_function(call).unwrap_or(original_oid(call.oid));
     matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless))
 }
 
 /// If the call matches a text against an array of patterns, returns the oid of the operator's function.
-pub(crate) fn matching_operator(call: &Func) -> Option<u32> {
+pub(crate) fn array_match_function(call: &Func) -> Option<u32> {
     call.args.get(2).filter(|_| call.oid == OWN_FUNCTIONS + MATCH_ARRAY)?.as_const()?.as_oid()
 }
 
@@ -364,14 +367,14 @@ pub fn is_sessions(name: &str) -> bool {
     })
 }
 
-fn asks_session(row: &ProcRow) -> bool {
+fn is_session_function(row: &ProcRow) -> bool {
     row.kind == b'f' && !row.retset && is_sessions(row.name)
 }
 
 /// Returns whether FlareDB has a replacement for this built-in function.
 pub(crate) fn is_replaced(function: u32) -> bool {
     function < FIRST_NORMAL_OID
-        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
+        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(is_session_function))
 }
 
 /// Adds FlareDB's own versions of built-in functions to `pg_proc`, once per process.
@@ -409,44 +412,44 @@ pub(crate) fn register() {
                 lang: HANDED_OUT,
                 name,
                 namespace,
-                ..record_functions::signature(row)
+                ..record_functions::pg15_proc_row(row)
             });
         }
-        information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
-        collations::runtime::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
-        builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
-        builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
-        builtin::add_system_proc(super::xpath::table::row(
+        information_schema::proc_rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        collations::runtime::proc_rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        builtin::add_system_proc(check_table::proc_row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(super::xpath::table::proc_row(
             OWN_FUNCTIONS,
-            json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT),
+            json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT),
         ));
-        builtin::add_system_proc(super::current_of::row(OWN_FUNCTIONS, HANDED_OUT));
-        cast_marks::rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
-        partition_classes::rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
-        super::column_size::stored_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        builtin::add_system_proc(super::current_of::proc_row(OWN_FUNCTIONS, HANDED_OUT));
+        cast_marks::proc_rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        partition_classes::proc_rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
+        super::column_size::stored_variant_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
         builtin::add_system_proc(ProcRow {
             oid: OWN_FUNCTIONS + MATCH_ARRAY,
             name: "",
             nargs: 4,
             argtypes: &[TEXT, TEXT_ARRAY, OID, BOOL],
             rettype: BOOL,
-            ..json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT)
+            ..json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT)
         });
     });
 }
 
 /// Redirects the calls of built-in functions in a query to FlareDB's own versions, where it has them.
-pub(crate) fn put_in(query: &mut Query) {
+pub(crate) fn replace_in_query(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
     // Under a small LIMIT, use the rupg library's `generate_series`, which can stop early. FlareDB's replacement always
     // computes the whole series.
     walk::visit_mut(query, &mut |query| {
-        sizes::each_limited(query, false, &mut |expr| {
+        sizes::each_limited_target(query, false, &mut |expr| {
             expr.each_mut(0, &mut |expr, depth| {
                 if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
-                    && sizes::is_series(original(call.oid))
+                    && sizes::is_series(original_oid(call.oid))
                 {
-                    call.oid = original(call.oid);
+                    call.oid = original_oid(call.oid);
                 }
                 false
             });
@@ -457,7 +460,7 @@ pub(crate) fn put_in(query: &mut Query) {
 /// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
 fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
     replace_calls(check);
-    collations::put_into_check(check, names.checked_value_collation(domain), names);
+    collations::apply_to_domain_check(check, names.domain_value_collation(domain), names);
 }
 
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
@@ -499,7 +502,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
             // For a call written with VARIADIC, keep the rupg library's implementation. FlareDB's version cannot tell
             // that the last argument is a VARIADIC array, and would misread it.
-            ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
+            ExprKind::Func(call) if call.variadic && sizes::estimator_for(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
             ExprKind::Window(call) => &mut call.oid,
@@ -529,31 +532,31 @@ pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
 
 /// Returns whether the function takes its column definition list as an extra argument.
 pub(crate) fn takes_column_list(function: u32) -> bool {
-    let function = original(function);
+    let function = original_oid(function);
     function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
 }
 
 /// Returns whether the oid is that of one of FlareDB's replacements for a built-in function.
-pub(crate) fn is_own(function: u32) -> bool {
+pub(crate) fn is_override(function: u32) -> bool {
     (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
 }
 
 /// Maps the oid of FlareDB's own version of a built-in function to PostgreSQL's oid for that function. Returns any
 /// other oid unchanged.
-pub(crate) fn original(function: u32) -> u32 {
-    if is_own(function) { function - OWN_FUNCTIONS } else { function }
+pub(crate) fn original_oid(function: u32) -> u32 {
+    if is_override(function) { function - OWN_FUNCTIONS } else { function }
 }
 
 /// If this extension function is implemented by the crate `session` rather than by this crate, returns its symbol
 /// (`pg_proc.prosrc`).
-pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
+pub(crate) fn session_extension_symbol(function: u32) -> Option<&'static str> {
     let symbol = extensions::symbol(function)?;
     SESSIONS.contains(&symbol).then_some(symbol)
 }
 
 /// Returns whether the function needs a session to run, rather than being a pure computation.
-pub(crate) fn asks(function: u32) -> bool {
-    let run = replacement(original(function));
+pub(crate) fn needs_session(function: u32) -> bool {
+    let run = replacement(original_oid(function));
     let is_asked = matches!(
         run,
         None | Some(
@@ -562,8 +565,8 @@ pub(crate) fn asks(function: u32) -> bool {
                 | Implementation::SessionRecords
                 | Implementation::XmlMapping
         )
-    ) && !information_schema::is_one(original(function));
-    (is_own(function) && is_asked) || of_extension(function).is_some()
+    ) && !information_schema::is_helper_function(original_oid(function));
+    (is_override(function) && is_asked) || session_extension_symbol(function).is_some()
 }
 
 /// Runs FlareDB's own version of a built-in function. Returns its value, or all values of a set-returning function.
@@ -573,11 +576,11 @@ pub(crate) fn call(
     arguments: &[Value],
     around: &CallEnvironment<'_>,
 ) -> Result<Vec<Value>> {
-    if let Some(values) = information_schema::call(original(function), call, arguments) {
+    if let Some(values) = information_schema::call(original_oid(function), call, arguments) {
         return Ok(values);
     }
-    let oid = original(function);
-    let (arguments, cases) = collations::of_call(function, arguments);
+    let oid = original_oid(function);
+    let (arguments, cases) = collations::split_character_rules(function, arguments);
     let is_c = cases == CharacterRules::Ascii;
     let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
     let arguments = with_locale_pattern(oid, arguments, cases)?;
@@ -601,36 +604,38 @@ pub(crate) fn call(
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
-                _ => collator.capitalized(text)?,
+                _ => collator.initcap(text)?,
             })
         }
         Some(Implementation::MatchArray) => match_array(call, arguments, cases)?,
         Some(Implementation::TextSearch) => super::text_search::call(oid, call, arguments)?,
-        Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
+        Some(Implementation::TextTokens) => return text_search::ts_parse_rows(oid, call, arguments),
         Some(Implementation::Regex) => return unchanged(),
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
-        Some(Implementation::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
+        Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments, around.env),
         Some(Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
             around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
             return unchanged();
         }
-        Some(Implementation::Caseless) => kernel(&lowered(arguments, cases)?)?,
+        Some(Implementation::Caseless) => kernel(&lowercase_operands(arguments, cases)?)?,
         Some(Implementation::Amended(amend)) => amend(newer()?),
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
         // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
-        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
+        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom_setting(arguments) => {
+            newer()?
+        }
         Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
         Some(Implementation::Called(run)) => run(call, arguments)?,
-        _ => value(function, arguments, around)?,
+        _ => call_scalar(function, arguments, around)?,
     };
     Ok(vec![value])
 }
 
-fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
-    let Some(run) = replacement(original(function)) else {
+fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
+    let Some(run) = replacement(original_oid(function)) else {
         let row = builtin::proc_by_oid(function - OWN_FUNCTIONS);
         let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
         return around.host.call(row.name, row.argtypes, arguments, row.rettype);
@@ -642,7 +647,7 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
         },
         Implementation::Session(run) => run(arguments, around),
         Implementation::XmlMapping => {
-            (around.map_to_xml)(builtin::proc_by_oid(original(function)).map_or("", |row| row.name))
+            (around.map_to_xml)(builtin::proc_by_oid(original_oid(function)).map_or("", |row| row.name))
         }
         Implementation::Set(_)
         | Implementation::SessionSet(_)
@@ -665,13 +670,13 @@ fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Re
 fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
     match rules {
         CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
-        CharacterRules::Of(collator) => regex_locale::pattern_arguments(function, arguments, collator.is_icu()),
-        CharacterRules::Unicode => regex_locale::arguments(function, arguments),
+        CharacterRules::Of(collator) => regex_locale::expand_pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Unicode => regex_locale::expand_arguments(function, arguments),
     }
 }
 
 /// Lower-cases the operands of ILIKE, for the rupg library's version of it, which knows only ASCII letters.
-fn lowered(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
+fn lowercase_operands(operands: &[Value], cases: CharacterRules) -> Result<Vec<Value>> {
     let one = |value: &Value| match (value, cases) {
         (Value::Text(text), CharacterRules::Unicode) => Ok(Value::Text(text.chars().map(text_search::lower).collect())),
         (Value::Text(text), CharacterRules::Of(collator)) => collator.lower(text).map(Value::Text),
@@ -702,7 +707,7 @@ fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
 }
 
-fn is_custom(arguments: &[Value]) -> bool {
+fn is_custom_setting(arguments: &[Value]) -> bool {
     arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
 }
 
@@ -717,9 +722,9 @@ fn without_maintain(mut acl: Value) -> Value {
 }
 
 /// Implements `unnest` for an array of rows.
-fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
+fn unnest_rows(arguments: &[Value]) -> Result<Vec<Value>> {
     let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
-    let list = column_definitions::of_call(UNNEST, arguments);
+    let list = column_definitions::from_call(UNNEST, arguments);
     let element = |value: &Option<Value>| {
         if let (Some(Value::Record(row)), Some(list)) = (value, &list) {
             column_definitions::check(&row.types, list)?;
@@ -743,7 +748,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], cases: CharacterRules) -> R
             continue;
         };
         let pair = [text.clone(), pattern.clone()];
-        let pair = if ILIKE.contains(function) { lowered(&pair, cases)? } else { pair.into() };
+        let pair = if ILIKE.contains(function) { lowercase_operands(&pair, cases)? } else { pair.into() };
         let pair = with_locale_pattern(*function, &pair, cases)?;
         if regex_locale::takes_pattern(*function) {
             crate::parse::back_references::check(&pair)?;
@@ -760,7 +765,7 @@ fn upper(letter: char) -> char {
     crate::collation::LetterRules::Unicode.upper(letter)
 }
 
-fn capitalized(text: &str) -> String {
+fn initcap(text: &str) -> String {
     let mut inside = false;
     let letter = |letter: char| {
         let next = if inside { text_search::lower(letter) } else { upper(letter) };
@@ -784,7 +789,7 @@ pub(crate) struct CallEnvironment<'a> {
 
 impl CallEnvironment<'_> {
     /// Resolves the sequence whose oid is the first argument, and calls `run` with its schema and name.
-    fn of(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
+    fn with_sequence(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
         let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
         let found = self.names.and_then(|names| names.relation(*oid));
         let (schema, name) = found
@@ -793,7 +798,7 @@ impl CallEnvironment<'_> {
     }
 }
 
-fn set_value(arguments: &[Value], called: bool, sequence: &CallEnvironment<'_>) -> Result<Value> {
+fn setval(arguments: &[Value], called: bool, sequence: &CallEnvironment<'_>) -> Result<Value> {
     let Some(value) = arguments.get(1).and_then(Value::as_i64) else { return Ok(Value::Null) };
-    sequence.of(arguments, |host, schema, name| host.set_value(schema, name, value, called))
+    sequence.with_sequence(arguments, |host, schema, name| host.set_value(schema, name, value, called))
 }

@@ -84,7 +84,7 @@ pub(crate) fn hashed_pair(key: Expr, function: u32) -> Expr {
 
 /// Implements `satisfies_hash_partition(parent, modulus, remainder, key …)` for a stored partition constraint, whose
 /// arguments need no checks.
-pub(crate) fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(crate) fn satisfies_stored_constraint(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
     let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
         return Ok(Value::Bool(false));
@@ -95,7 +95,7 @@ pub(crate) fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns the `pg_proc` rows of [`CHECKED`] and [`CHECKED_VARIADIC`]. They are in no schema, so statements cannot call
 /// them by name. They are volatile, so that they run only where the statement's catalog is at hand.
-pub(crate) fn rows(lang: u32) -> [ProcRow; 2] {
+pub(crate) fn proc_rows(lang: u32) -> [ProcRow; 2] {
     [CHECKED, CHECKED_VARIADIC].map(|oid| ProcRow {
         oid: OWN_FUNCTIONS + oid,
         name: SATISFIES_NAME,
@@ -105,16 +105,16 @@ pub(crate) fn rows(lang: u32) -> [ProcRow; 2] {
         argtypes: &[oid::OID, oid::INT4, oid::INT4, oid::ANY],
         variadic: oid::ANY,
         rettype: oid::BOOL,
-        ..json_subscripts::row(OWN_FUNCTIONS, lang)
+        ..json_subscripts::proc_row(OWN_FUNCTIONS, lang)
     })
 }
 
 /// Makes a statement's calls of `satisfies_hash_partition` check their arguments and use the table's operator classes.
-pub(crate) fn check_calls(query: &mut Query) {
-    query.each_expr_mut(0, &mut |expr, _| check_calls_in(expr));
+pub(crate) fn use_checked_calls(query: &mut Query) {
+    query.each_expr_mut(0, &mut |expr, _| use_checked_calls_in(expr));
 }
 
-fn check_calls_in(expr: &mut Expr) {
+fn use_checked_calls_in(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
         if let ExprKind::Func(call) = &mut expr.kind
             && call.oid == SATISFIES
@@ -127,7 +127,7 @@ fn check_calls_in(expr: &mut Expr) {
 
 /// Implements [`CHECKED`], or [`CHECKED_VARIADIC`] if `is_variadic`. Fails with 22023 for an invalid bound, for a table
 /// that is not partitioned by hash, and for values that do not fit its key.
-pub(crate) fn checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -> Result<Value> {
+pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadic: bool) -> Result<Value> {
     let invalid = |message: String| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     let (table, modulus, remainder) = match arguments {
         [Value::Oid(table), Value::Int4(modulus), Value::Int4(remainder), ..] => (*table, *modulus, *remainder),
@@ -189,5 +189,5 @@ fn hash_by_class(call: &Call<'_>, catalog: &Catalog, class: u32, type_oid: u32, 
         )?,
         None => call.session.call_function(function, &args, oid::INT8, &arguments)?.pop().unwrap_or(Value::Null),
     };
-    partition_keys::computed_hash(&hash)
+    partition_keys::hash_from_result(&hash)
 }

@@ -28,7 +28,7 @@ pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [
 ];
 
 /// Picks the output columns of `function` from rows of a system view. Those that only later versions have are NULL.
-fn columns_of(function: &ProcRow, view: &str, rows: crate::Rows) -> crate::Rows {
+fn project_view_rows(function: &ProcRow, view: &str, rows: crate::Rows) -> crate::Rows {
     let columns = crate::relations::named("pg_catalog", view).map_or(&[][..], |view| &view.columns[..]);
     let names = function.argnames.unwrap_or_default().get(function.argtypes.len()..).unwrap_or_default();
     let places = Vec::from_iter(names.iter().map(|name| columns.iter().position(|(column, _)| column == name)));
@@ -37,7 +37,7 @@ fn columns_of(function: &ProcRow, view: &str, rows: crate::Rows) -> crate::Rows 
 }
 
 /// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
-pub(crate) fn signature(row: &ProcRow) -> ProcRow {
+pub(crate) fn pg15_proc_row(row: &ProcRow) -> ProcRow {
     match row.oid {
         PUBLICATION_TABLES => ProcRow {
             variadic: 0,
@@ -58,13 +58,13 @@ pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Resul
         let message = "function pg_get_publication_tables(text[]) does not exist";
         return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
     }
-    let row = builtin::proc_by_oid(function).map(signature);
+    let row = builtin::proc_by_oid(function).map(pg15_proc_row);
     let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
     let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
     let mut rows = host.rows(row.name, arguments)?;
     if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
-        rows = columns_of(&row, view, rows);
+        rows = project_view_rows(&row, view, rows);
     }
     Ok(rows.into_iter().map(record).collect())
 }

@@ -46,7 +46,7 @@ fn first_difference<'a>(left: &'a Record, right: &'a Record) -> Result<Option<(u
 }
 
 /// Orders two different values. PostgreSQL compares integers as unsigned machine words, and puts NULL last.
-fn order((type_oid, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
+fn compare_images((type_oid, left, right): (u32, &Value, &Value)) -> Result<Ordering> {
     Ok(match (rupg_func::base_type(type_oid), left, right) {
         (_, Value::Null, _) => Ordering::Greater,
         (_, _, Value::Null) => Ordering::Less,
@@ -79,5 +79,5 @@ pub(crate) fn is_equal(arguments: &[Value], expects_equal: bool) -> Result<Value
 /// Implements the operator among `*<`, `*<=`, `*>` and `*>=` that is true for the orders which pass `test`.
 pub(crate) fn has_order(arguments: &[Value], test: fn(Ordering) -> bool) -> Result<Value> {
     let [Value::Record(left), Value::Record(right)] = arguments else { return Ok(Value::Null) };
-    Ok(Value::Bool(test(first_difference(left, right)?.map_or(Ok(Ordering::Equal), order)?)))
+    Ok(Value::Bool(test(first_difference(left, right)?.map_or(Ok(Ordering::Equal), compare_images)?)))
 }

@@ -11,7 +11,7 @@ use rupg_types::Value;
 /// arguments, and measures the result.
 pub(crate) type TrialCall<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
 /// Estimates the size of the result in bytes. Returns `None` if the function would fail or return NULL.
-pub(crate) type Estimate = fn(&[Value], TrialCall<'_>) -> Option<f64>;
+pub(crate) type SizeEstimator = fn(&[Value], TrialCall<'_>) -> Option<f64>;
 
 /// The maximum size of a value (PostgreSQL's `MaxAllocSize`). Some functions need no estimate beyond this size, because
 /// they fail before allocating.
@@ -26,16 +26,16 @@ const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
 const FEW_ROWS: i64 = 100_000;
 
 /// Returns the result size estimator for the function with this `pg_proc.oid`.
-pub(crate) fn estimate(function: u32) -> Option<Estimate> {
+pub(crate) fn estimator_for(function: u32) -> Option<SizeEstimator> {
     Some(match function {
-        _ if is_series(function) => series,
-        1622 => repeat,
-        873 | 874 => pad,
-        1193 | 1286 => array_fill,
-        384 | 395 => array_to_string,
-        376 | 394 | 6160 | 6161 => split,
-        2087 | 2284 | 2285 | 6251..=6253 => replace,
-        3539 => format,
+        _ if is_series(function) => series_size,
+        1622 => repeat_size,
+        873 | 874 => pad_size,
+        1193 | 1286 => array_fill_size,
+        384 | 395 => array_to_string_size,
+        376 | 394 | 6160 | 6161 => split_size,
+        2087 | 2284 | 2285 | 6251..=6253 => replace_size,
+        3539 => format_size,
         _ => return None,
     })
 }
@@ -46,40 +46,43 @@ pub(crate) fn is_series(function: u32) -> bool {
 
 /// Calls `see` for each select-list expression if a small LIMIT ends the query after a few rows. A set-returning
 /// function in such an expression never has to produce its whole result.
-pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
+pub(crate) fn each_limited_target(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
     let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
-    if reads_all || !query.offset.iter().all(is_few) || !(is_limited || query.limit.as_ref().is_some_and(is_few)) {
+    if reads_all
+        || !query.offset.iter().all(is_small_limit)
+        || !(is_limited || query.limit.as_ref().is_some_and(is_small_limit))
+    {
         return;
     }
     query.targets.iter_mut().for_each(|target| see(&mut target.expr));
     if let ([only], None) = (query.relations.as_mut_slice(), &query.filter) {
-        only.subquery.iter_mut().for_each(|inner| each_limited(inner, true, see));
+        only.subquery.iter_mut().for_each(|inner| each_limited_target(inner, true, see));
     }
 }
 
-fn is_few(count: &Expr) -> bool {
+fn is_small_limit(count: &Expr) -> bool {
     /// The `pg_proc.oid` of the cast from `int4` to `int8`.
     const WIDEN: u32 = 481;
     match &count.kind {
         ExprKind::Const(count) => count.as_i64().is_some_and(|count| count <= FEW_ROWS),
-        ExprKind::Func(call) => call.oid == WIDEN && call.args.iter().all(is_few),
+        ExprKind::Func(call) => call.oid == WIDEN && call.args.iter().all(is_small_limit),
         _ => false,
     }
 }
 
 /// Returns the number of heap bytes that a value holds.
-fn length(value: &Value) -> f64 {
+fn heap_bytes(value: &Value) -> f64 {
     match value {
         Value::Text(text) => text.len() as f64,
         Value::Bytea(bytes) => bytes.len() as f64,
-        Value::Array(array) => array.values.iter().flatten().map(length).sum(),
-        Value::Record(record) => record.values.iter().map(length).sum(),
+        Value::Array(array) => array.values.iter().flatten().map(heap_bytes).sum(),
+        Value::Record(record) => record.values.iter().map(heap_bytes).sum(),
         _ => 0.0,
     }
 }
 
 /// Converts a value to a number. Timestamps and intervals are converted to microseconds.
-fn number(value: &Value) -> Option<f64> {
+fn to_number(value: &Value) -> Option<f64> {
     match value {
         Value::Timestamp(time) | Value::TimestampTz(time) => Some(*time as f64),
         Value::Interval(span) => Some((f64::from(span.month) * 30.0 + f64::from(span.day)) * 864e8 + span.time as f64),
@@ -88,32 +91,32 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-fn series(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    let step = arguments.get(2).map_or(Some(1.0), number)?;
-    let rows = (number(arguments.get(1)?)? - number(arguments.first()?)?) / step;
+fn series_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+    let step = arguments.get(2).map_or(Some(1.0), to_number)?;
+    let rows = (to_number(arguments.get(1)?)? - to_number(arguments.first()?)?) / step;
     rows.is_finite().then_some(rows * ROW_BYTES)
 }
 
-fn repeat(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    Some(length(arguments.first()?) * number(arguments.get(1)?)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+fn repeat_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+    Some(heap_bytes(arguments.first()?) * to_number(arguments.get(1)?)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
-fn pad(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    number(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+fn pad_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+    to_number(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
-fn array_fill(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+fn array_fill_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let [element, Value::Array(dimensions), ..] = arguments else { return None };
-    let elements: f64 = dimensions.values.iter().flatten().filter_map(number).product();
-    (elements < MAX_ELEMENTS).then(|| elements * (size_of::<Value>() as f64 + length(element)))
+    let elements: f64 = dimensions.values.iter().flatten().filter_map(to_number).product();
+    (elements < MAX_ELEMENTS).then(|| elements * (size_of::<Value>() as f64 + heap_bytes(element)))
 }
 
-fn array_to_string(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+fn array_to_string_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let [Value::Array(array), between @ ..] = arguments else { return None };
-    Some(array.values.len() as f64 * between.iter().map(length).sum::<f64>())
+    Some(array.values.len() as f64 * between.iter().map(heap_bytes).sum::<f64>())
 }
 
-fn split(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+fn split_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let text = arguments.first()?.as_str()?;
     let parts = match arguments.get(1)?.as_str() {
         None => text.len(),
@@ -123,8 +126,8 @@ fn split(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     Some(parts as f64 * ROW_BYTES)
 }
 
-fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
-    let (text, replacement) = (length(arguments.first()?), arguments.get(2)?.as_str()?);
+fn replace_size(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
+    let (text, replacement) = (heap_bytes(arguments.first()?), arguments.get(2)?.as_str()?);
     let bound = text * replacement.len() as f64;
     if bound < SMALL_BYTES {
         return Some(bound);
@@ -132,7 +135,7 @@ fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
     let length_with = |short: &str| {
         let mut arguments = arguments.to_vec();
         arguments[2] = Value::text(short);
-        trial(&arguments).ok().as_ref().map(length)
+        trial(&arguments).ok().as_ref().map(heap_bytes)
     };
     let unmatched = length_with("")?;
     let (matches, references) = (length_with("x")? - unmatched, replacement.matches('\\').count() as f64);
@@ -141,15 +144,15 @@ fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
 
 /// Estimates by how many bytes the result of `format()` can exceed the total size of its arguments. The excess comes
 /// from padding (`%10s`) and from repeated arguments (`%1$s`).
-fn format(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
+fn format_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);
     let given_width =
-        |value: &Value| width(&value.as_str().map(str::to_owned).or(number(value).map(|n| n.to_string()))?);
+        |value: &Value| width(&value.as_str().map(str::to_owned).or(to_number(value).map(|n| n.to_string()))?);
     let specifier = |text: &str| {
         let text = text.split(|letter: char| !letter.is_ascii_digit() && !"$-*".contains(letter)).next()?;
         let (position, rest) = text.split_once('$').unwrap_or(("", text));
-        let repeated = position.parse::<usize>().ok().and_then(|at| arguments.get(at)).map_or(0.0, length);
+        let repeated = position.parse::<usize>().ok().and_then(|at| arguments.get(at)).map_or(0.0, heap_bytes);
         let width =
             if text.contains('*') { values.iter().filter_map(given_width).reduce(f64::max) } else { width(rest) };
         Some(repeated + width.unwrap_or(0.0))

@@ -39,7 +39,7 @@ pub(crate) fn mcv_list_items(arguments: &[Value]) -> Result<Vec<Value>> {
     let types = vec![oid::INT4, oid::TEXT_ARRAY, oid::BOOL_ARRAY, oid::FLOAT8, oid::FLOAT8];
     let array = |values: Vec<Option<Value>>| Value::Array(Box::new(Array::one(values)));
     while bytes.remaining() > 0 {
-        let (frequency, base_frequency, mut values) = (float(&mut bytes)?, float(&mut bytes)?, Vec::new());
+        let (frequency, base_frequency, mut values) = (read_float8(&mut bytes)?, read_float8(&mut bytes)?, Vec::new());
         for _ in 0..bytes.u32()? {
             values.push(match usize::try_from(bytes.i32()?) {
                 Ok(length) => Some(Value::Text(String::from_utf8_lossy(bytes.bytes(length)?).into_owned())),
@@ -53,7 +53,7 @@ pub(crate) fn mcv_list_items(arguments: &[Value]) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
-fn float(bytes: &mut Recv<'_>) -> Result<Value> {
+fn read_float8(bytes: &mut Recv<'_>) -> Result<Value> {
     let bits = <[u8; 8]>::try_from(bytes.bytes(8)?).map_err(|_| Error::internal("a pg_mcv_list is cut short"))?;
     Ok(Value::Float8(f64::from_be_bytes(bits)))
 }

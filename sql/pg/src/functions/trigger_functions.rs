@@ -45,12 +45,12 @@ impl SystemColumns {
 
     /// Returns the system columns of a row that no table has stored, such as NEW in a BEFORE trigger. PostgreSQL's
     /// `xmin` of such a row is arbitrary.
-    pub(crate) fn of_unstored() -> Self {
+    pub(crate) fn for_unstored_row() -> Self {
         SystemColumns { tableoid: Value::Oid(0), xmin: Value::Null, ctid: Value::Int8(Self::NO_CTID) }
     }
 
     /// Returns the system columns of a row of the table with this oid. `version` has its `xmin` and `ctid`, or nothing.
-    pub(crate) fn of_stored(table: u32, version: &[Value]) -> Self {
+    pub(crate) fn for_stored_row(table: u32, version: &[Value]) -> Self {
         let [xmin, ctid] = [0, 1].map(|at| version.get(at).cloned().unwrap_or(Value::Null));
         SystemColumns { tableoid: Value::Oid(table), xmin, ctid }
     }
@@ -87,7 +87,7 @@ pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Optio
             Ok((format!("{old:?}") != format!("{new:?}")).then(|| new.clone()))
         }
         (TSVECTOR_UPDATE | TSVECTOR_UPDATE_COLUMN, "BEFORE", _, Some(new)) => {
-            with_vector(session, &call, new.clone()).map(Some)
+            update_tsvector(session, &call, new.clone()).map(Some)
         }
         (SUPPRESS_REDUNDANT_UPDATES | TSVECTOR_UPDATE | TSVECTOR_UPDATE_COLUMN, ..) => {
             let message = format!(
@@ -102,7 +102,7 @@ pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Optio
 
 /// Implements `tsvector_update_trigger`: returns the row with its `tsvector` column recomputed. The trigger's arguments
 /// name that column, the text search configuration (or a column holding it), and the source text columns.
-fn with_vector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value>) -> Result<Vec<Value>> {
+fn update_tsvector(session: &dyn Session, call: &TriggerCall<'_>, mut row: Vec<Value>) -> Result<Vec<Value>> {
     let [vector, configuration, texts @ ..] = call.trigger.args.as_slice() else {
         let message = "tsvector_update_trigger needs a tsvector column, a configuration and text columns";
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));

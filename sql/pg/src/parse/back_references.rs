@@ -10,7 +10,7 @@ use crate::parse::parsed::not_yet;
 
 /// What is known of a capturing group at some position of the pattern.
 #[derive(Clone, Copy, Default)]
-struct Group {
+struct CaptureGroup {
     can_be_empty: bool,
     is_repeated: bool,
     is_optional: bool,
@@ -41,7 +41,7 @@ pub(crate) fn check(arguments: &[Value]) -> Result<()> {
 }
 
 fn is_unsupported(mut rest: &[u8]) -> bool {
-    let (mut groups, mut outer, mut open) = (Vec::<Group>::new(), Vec::new(), OpenGroup::default());
+    let (mut groups, mut outer, mut open) = (Vec::<CaptureGroup>::new(), Vec::new(), OpenGroup::default());
     while let Some(first) = rest.split_off_first() {
         // The position in `groups` of the first group inside this atom, and the group to which the atom refers.
         let (mut inside, mut referenced) = (groups.len(), None);
@@ -51,7 +51,7 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
                     (!rest.starts_with(b"?"), matches!(rest, [b'?', b'=' | b'!' | b'<', ..]));
                 rest = if captures { rest } else { rest.get(2..).unwrap_or_default() };
                 let inner = OpenGroup { earlier_groups: inside, captures, is_lookaround, ..OpenGroup::default() };
-                groups.extend(captures.then(Group::default));
+                groups.extend(captures.then(CaptureGroup::default));
                 outer.push(std::mem::replace(&mut open, inner));
                 continue;
             }
@@ -76,7 +76,7 @@ fn is_unsupported(mut rest: &[u8]) -> bool {
                 letter => letter.is_some_and(|letter| b"AZmMyY".contains(letter)),
             },
             b'[' => {
-                rest = after_bracket(rest);
+                rest = skip_bracket_expression(rest);
                 false
             }
             other => b"^$".contains(other),
@@ -114,7 +114,7 @@ fn take_quantifier(rest: &mut &[u8]) -> (bool, bool) {
 }
 
 /// Returns the text after a bracket expression. `text` starts after the `[`.
-fn after_bracket(text: &[u8]) -> &[u8] {
+fn skip_bracket_expression(text: &[u8]) -> &[u8] {
     let text = text.strip_prefix(b"^").unwrap_or(text);
     let mut rest = text.strip_prefix(b"]").unwrap_or(text);
     loop {

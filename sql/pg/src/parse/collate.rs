@@ -17,7 +17,7 @@ use rupg_common::Result;
 use rupg_sql::nodes::{A_Expr_Kind, FuncCall, IndexElem, Node, PartitionElem, ResTarget};
 
 use crate::parse::{
-    in_lists::children,
+    in_lists::push_children,
     tokens::{Edits, Tokens},
 };
 
@@ -38,7 +38,7 @@ fn name_at(tokens: &Tokens<'_>, first: usize) -> Range<usize> {
 }
 
 fn parts_of(tokens: &Tokens<'_>, name: Range<usize>) -> Vec<String> {
-    name.step_by(2).map(|at| tokens.name(at)).collect()
+    name.step_by(2).map(|at| tokens.identifier(at)).collect()
 }
 
 /// Splits a dotted name in SQL into its parts.
@@ -52,24 +52,24 @@ pub(crate) fn name_parts(name: &str) -> Vec<String> {
 fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
     let tokens = Tokens::new(if may_have_clause(text) { text } else { "" });
     let is_name = |at: usize| tokens.word(at).starts_with(|first: char| first.is_alphabetic() || "\"_".contains(first));
-    let clauses = (0..tokens.all.len()).filter(|at| tokens.is(*at, &["collate"]) && is_name(at + 1));
+    let clauses = (0..tokens.all.len()).filter(|at| tokens.is_any_of(*at, &["collate"]) && is_name(at + 1));
     let names = clauses.map(|at| name_at(&tokens, at + 1));
     names.map(|name| (tokens.span(name.clone()), parts_of(&tokens, name))).collect()
 }
 
 /// Returns true for the name of a collation that the rupg library accepts.
-pub(crate) fn is_basic(name: &[String]) -> bool {
+pub(crate) fn is_rupg_collation(name: &[String]) -> bool {
     let is_predefined = name.len() == 1 || name.iter().any(|part| part == "pg_catalog");
     is_predefined && name.last().is_some_and(|name| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic"))
 }
 
 /// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
 pub fn names_locale(text: &str) -> bool {
-    clause_names(text).iter().any(|(_, name)| !is_basic(name))
+    clause_names(text).iter().any(|(_, name)| !is_rupg_collation(name))
 }
 
 /// Replaces the name in each COLLATE clause with what `new_name` returns for its parts, or fails with its error.
-pub(crate) fn with_names(text: &str, new_name: impl Fn(&[String]) -> Result<String>) -> Result<String> {
+pub(crate) fn map_collation_names(text: &str, new_name: impl Fn(&[String]) -> Result<String>) -> Result<String> {
     let mut edits = Edits::default();
     for (range, parts) in clause_names(text) {
         let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
@@ -112,7 +112,7 @@ fn start_of(node: &Node) -> Option<i32> {
 
 /// Returns the first token of `operand`, which ends before the token `end`, with the parentheses around its first part.
 pub(crate) fn operand_start(tokens: &Tokens<'_>, operand: &Node, end: usize) -> Option<usize> {
-    let (first, mut depth, mut lowest) = (tokens.at(start_of(operand)?)?, 0_isize, 0);
+    let (first, mut depth, mut lowest) = (tokens.token_index(start_of(operand)?)?, 0_isize, 0);
     for at in first..end {
         depth += isize::from(tokens.word(at) == "(") - isize::from(tokens.word(at) == ")");
         lowest = lowest.min(depth);
@@ -151,7 +151,7 @@ fn untyped_clauses(call: &FuncCall) -> Vec<i32> {
 }
 
 /// Appends the children of a parse node that may contain expressions, also for DDL.
-pub(crate) fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
+pub(crate) fn push_expr_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::RawStmt(statement) => out.extend(&mut statement.stmt),
         Node::ViewStmt(view) => out.extend(&mut view.query),
@@ -180,7 +180,7 @@ pub(crate) fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
         Node::CallStmt(call_statement) => {
             out.extend(call_statement.funccall.iter_mut().flat_map(|call| call.args.iter_mut().flatten()))
         }
-        other => children(other, out),
+        other => push_children(other, out),
     }
 }
 
@@ -188,12 +188,12 @@ pub(crate) fn parts<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
 struct MarkerWriter<'a> {
     tokens: Tokens<'a>,
     /// The number of markers that begin at each byte offset.
-    openings: BTreeMap<usize, usize>,
+    marker_starts: BTreeMap<usize, usize>,
     edits: Edits,
     /// The locations of the clauses that were handled.
-    clauses: BTreeSet<i32>,
+    handled_clauses: BTreeSet<i32>,
     /// The clauses that were removed from the keys of an index or of ON CONFLICT.
-    keys: Vec<KeyCollation>,
+    key_collations: Vec<KeyCollation>,
     literal_types: LiteralTypes,
 }
 
@@ -223,10 +223,10 @@ pub(crate) struct KeyCollation {
 }
 
 impl MarkerWriter<'_> {
-    fn node(&mut self, node: &mut Node) {
+    fn visit_node(&mut self, node: &mut Node) {
         match node {
-            Node::CollateClause(clause) => _ = self.clause(clause.location, clause.arg.as_ref()),
-            Node::ResTarget(target) => _ = self.keep_name(target),
+            Node::CollateClause(clause) => _ = self.rewrite_clause(clause.location, clause.arg.as_ref()),
+            Node::ResTarget(target) => _ = self.keep_output_name(target),
             Node::FuncCall(call) => {
                 self.literal_types.extend(untyped_clauses(call).into_iter().map(|at| (at, LiteralType::Unknown)));
             }
@@ -238,20 +238,20 @@ impl MarkerWriter<'_> {
                     .unwrap_or_default()
                     .to_owned();
                 if let Some(arbiter) = insert.onConflictClause.as_mut().and_then(|clause| clause.infer.as_mut()) {
-                    self.key_list(&table, &mut arbiter.indexElems);
-                    arbiter.whereClause.iter_mut().for_each(|condition| self.node(condition));
+                    self.rewrite_key_list(&table, &mut arbiter.indexElems);
+                    arbiter.whereClause.iter_mut().for_each(|condition| self.visit_node(condition));
                 }
             }
             _ => {}
         }
         let mut inner = Vec::new();
-        parts(node, &mut inner);
-        inner.into_iter().for_each(|inner| self.node(inner));
+        push_expr_children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.visit_node(inner));
     }
 
-    fn clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
+    fn rewrite_clause(&mut self, location: i32, operand: Option<&Node>) -> Option<()> {
         // The tree repeats the left operand of an IN list that was spelled out.
-        let keyword = self.tokens.at(location).filter(|_| self.clauses.insert(location))?;
+        let keyword = self.tokens.token_index(location).filter(|_| self.handled_clauses.insert(location))?;
         let first = operand_start(&self.tokens, operand?, keyword)?;
         let (cast, flag) = match self.literal_types.remove(&location) {
             Some(LiteralType::NotCollatable) => {
@@ -271,7 +271,7 @@ impl MarkerWriter<'_> {
     /// `flag` ends the marker's arguments.
     fn mark(&mut self, first: usize, keyword: usize, cast: &str, flag: &str) {
         let (name, literal) = (name_at(&self.tokens, keyword + 1), self.name_literal(keyword));
-        *self.openings.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
+        *self.marker_starts.entry(self.tokens.span(first..first + 1).start).or_default() += 1;
         self.edits.replace(self.tokens.span(keyword..name.end), format!("{cast},{literal}{flag})"));
     }
 
@@ -283,51 +283,51 @@ impl MarkerWriter<'_> {
     }
 
     /// Adds an alias to an output column that would otherwise be named after the marker.
-    fn keep_name(&mut self, target: &ResTarget) -> Option<()> {
-        let start = self.tokens.at(target.location)?;
+    fn keep_output_name(&mut self, target: &ResTarget) -> Option<()> {
+        let start = self.tokens.token_index(target.location)?;
         if target.name.is_none() && is_named_by_operand(target.val.as_ref()) {
             let alias = format!(" AS {} ", super::parsed::quoted(&figure_colname(target.val.as_ref())));
-            self.edits.append(&self.tokens, self.tokens.target_end(start) - 1, alias);
+            self.edits.insert_after(&self.tokens, self.tokens.target_end(start) - 1, alias);
         }
         Some(())
     }
 
     /// Handles the keys of a unique index, or those of ON CONFLICT on `table`. Their own collations are removed, except
     /// where ON CONFLICT names one that the rupg library can match with that of an index.
-    fn key_list(&mut self, table: &str, keys: &mut [Option<Node>]) {
+    fn rewrite_key_list(&mut self, table: &str, keys: &mut [Option<Node>]) {
         for (position, key) in keys.iter_mut().flatten().enumerate() {
             let Node::IndexElem(key) = key else { continue };
             let (is_outside, column) = (!key.collation.is_empty(), key_column(key));
             let keyword = match &mut key.expr {
                 Some(Node::CollateClause(clause)) if !is_outside => {
-                    clause.arg.iter_mut().for_each(|operand| self.node(operand));
-                    self.tokens.at(clause.location)
+                    clause.arg.iter_mut().for_each(|operand| self.visit_node(operand));
+                    self.tokens.token_index(clause.location)
                 }
                 expr => {
-                    expr.iter_mut().for_each(|expr| self.node(expr));
-                    let first = self.tokens.at(key.location).filter(|_| is_outside);
-                    first.map(|first| self.tokens.until(first, &["collate"]))
+                    expr.iter_mut().for_each(|expr| self.visit_node(expr));
+                    let first = self.tokens.token_index(key.location).filter(|_| is_outside);
+                    first.map(|first| self.tokens.scan_until(first, &["collate"]))
                 }
             };
             let Some(keyword) = keyword else { continue };
             let tokens = name_at(&self.tokens, keyword + 1);
             let name = parts_of(&self.tokens, tokens.clone());
-            if table.is_empty() || !is_outside || !is_basic(&name) {
+            if table.is_empty() || !is_outside || !is_rupg_collation(&name) {
                 self.edits.replace(self.tokens.span(keyword..tokens.end), " ".to_owned());
-                self.keys.push(KeyCollation { table: table.to_owned(), position, column, name });
+                self.key_collations.push(KeyCollation { table: table.to_owned(), position, column, name });
             }
         }
     }
 
     /// Turns the COLLATE clause of a partition key into a marker around the key.
-    fn partition_key(&mut self, key: &PartitionElem) -> Option<()> {
-        let first = self.tokens.at(key.location).filter(|_| !key.collation.is_empty())?;
-        self.mark(first, self.tokens.until(first, &["collate"]), "", "");
+    fn rewrite_partition_key(&mut self, key: &PartitionElem) -> Option<()> {
+        let first = self.tokens.token_index(key.location).filter(|_| !key.collation.is_empty())?;
+        self.mark(first, self.tokens.scan_until(first, &["collate"]), "", "");
         Some(())
     }
 
     fn finish(mut self) -> Edits {
-        for (at, count) in self.openings {
+        for (at, count) in self.marker_starts {
             let is_apart = self.tokens.text[..at].ends_with([' ', '\n', '(', ',']);
             let opening = format!("pg_catalog.{MARKER}(").repeat(count);
             self.edits.replace(at..at, if is_apart { opening } else { format!(" {opening}") });
@@ -336,9 +336,16 @@ impl MarkerWriter<'_> {
     }
 }
 
-fn writer(text: &str) -> MarkerWriter<'_> {
+fn new_marker_writer(text: &str) -> MarkerWriter<'_> {
     let (openings, edits, clauses, keys) = Default::default();
-    MarkerWriter { tokens: Tokens::new(text), openings, edits, clauses, keys, literal_types: LiteralTypes::new() }
+    MarkerWriter {
+        tokens: Tokens::new(text),
+        marker_starts: openings,
+        edits,
+        handled_clauses: clauses,
+        key_collations: keys,
+        literal_types: LiteralTypes::new(),
+    }
 }
 
 /// Returns the name of the column that an index key consists of, apart from a COLLATE clause.
@@ -350,47 +357,47 @@ fn key_column(key: &IndexElem) -> Option<String> {
     }
 }
 
-/// Returns the collations of ON CONFLICT that [`edits`] removes from a statement that was parsed from `text`.
+/// Returns the collations of ON CONFLICT that [`marker_edits`] removes from a statement that was parsed from `text`.
 pub(crate) fn conflict_collations(text: &str, statement: &Node) -> Vec<KeyCollation> {
-    let mut writer = writer(text);
-    writer.node(&mut statement.clone());
-    writer.keys
+    let mut writer = new_marker_writer(text);
+    writer.visit_node(&mut statement.clone());
+    writer.key_collations
 }
 
 /// Returns the edits that turn the COLLATE clauses into markers, for a statement that was parsed from `text`.
-pub(crate) fn edits(text: &str, statement: &mut Node, literal_types: LiteralTypes) -> Edits {
-    let mut writer = MarkerWriter { literal_types, ..writer(text) };
-    writer.node(statement);
+pub(crate) fn marker_edits(text: &str, statement: &mut Node, literal_types: LiteralTypes) -> Edits {
+    let mut writer = MarkerWriter { literal_types, ..new_marker_writer(text) };
+    writer.visit_node(statement);
     writer.finish()
 }
 
-fn statements(text: &str) -> Vec<Node> {
+fn parse_statements(text: &str) -> Vec<Node> {
     let parsed = Some(text).filter(|text| may_have_clause(text)).and_then(|text| rupg_sql::parse(text).ok());
     parsed.into_iter().flat_map(|(list, _)| list).flatten().collect()
 }
 
 /// Returns the statements of `text` with markers for their COLLATE clauses. `None` if there is no such clause, or if
 /// the text does not parse.
-pub(crate) fn marked(text: &str) -> Option<String> {
-    marked_with(text, &|_| LiteralTypes::new())
+pub(crate) fn with_markers(text: &str) -> Option<String> {
+    with_typed_markers(text, &|_| LiteralTypes::new())
 }
 
-/// Like [`marked`]. `literal_types` finds the types of the untyped operands in one statement.
-pub(crate) fn marked_with(text: &str, literal_types: &dyn Fn(&mut Node) -> LiteralTypes) -> Option<String> {
-    let mut statements = statements(text);
-    let mut writer = writer(if statements.is_empty() { "" } else { text });
+/// Like [`with_markers`]. `literal_types` finds the types of the untyped operands in one statement.
+pub(crate) fn with_typed_markers(text: &str, literal_types: &dyn Fn(&mut Node) -> LiteralTypes) -> Option<String> {
+    let mut statements = parse_statements(text);
+    let mut writer = new_marker_writer(if statements.is_empty() { "" } else { text });
     for statement in &mut statements {
         if let Node::RawStmt(raw) = statement {
             writer.literal_types = raw.stmt.as_mut().map(literal_types).unwrap_or_default();
         }
-        writer.node(statement);
+        writer.visit_node(statement);
     }
     writer.finish().apply(text)
 }
 
-/// Like [`marked`], for a statement that only wraps a stored expression or key. Its output column gets no alias.
-pub(crate) fn marked_expression(text: &str) -> Option<String> {
-    let Node::RawStmt(raw) = statements(text).pop()? else { return None };
+/// Like [`with_markers`], for a statement that only wraps a stored expression or key. Its output column gets no alias.
+pub(crate) fn expression_with_markers(text: &str) -> Option<String> {
+    let Node::RawStmt(raw) = parse_statements(text).pop()? else { return None };
     let mut node = match raw.stmt? {
         Node::SelectStmt(mut select) => match select.targetList.pop()?? {
             Node::ResTarget(target) => target.val?,
@@ -398,8 +405,8 @@ pub(crate) fn marked_expression(text: &str) -> Option<String> {
         },
         other => other,
     };
-    let mut writer = writer(text);
-    writer.node(&mut node);
+    let mut writer = new_marker_writer(text);
+    writer.visit_node(&mut node);
     writer.finish().apply(text)
 }
 
@@ -416,30 +423,30 @@ pub(crate) fn has_collated_column_list(statement: &Node) -> bool {
 /// Returns a CREATE INDEX statement without the collations of its keys, so that ON CONFLICT can infer the index from
 /// their expressions. Also returns those collations.
 pub(crate) fn without_key_collations(definition: &str) -> Option<(String, Vec<KeyCollation>)> {
-    let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
+    let Node::RawStmt(raw) = parse_statements(definition).pop()? else { return None };
     let Some(Node::IndexStmt(mut index)) = raw.stmt else { return None };
-    let mut writer = writer(definition);
-    writer.key_list("", &mut index.indexParams);
-    let keys = std::mem::take(&mut writer.keys);
+    let mut writer = new_marker_writer(definition);
+    writer.rewrite_key_list("", &mut index.indexParams);
+    let keys = std::mem::take(&mut writer.key_collations);
     Some((writer.finish().apply(definition)?, keys))
 }
 
 /// Returns a CREATE TABLE statement in which each COLLATE clause of the partition key is a marker.
 pub(crate) fn with_marked_partition_key(definition: &str) -> Option<String> {
-    let Node::RawStmt(raw) = statements(definition).pop()? else { return None };
+    let Node::RawStmt(raw) = parse_statements(definition).pop()? else { return None };
     let Some(Node::CreateStmt(table)) = raw.stmt else { return None };
-    let mut writer = writer(definition);
+    let mut writer = new_marker_writer(definition);
     for key in table.partspec?.partParams.iter().flatten() {
         if let Node::PartitionElem(key) = key {
-            writer.partition_key(key);
+            writer.rewrite_partition_key(key);
         }
     }
     writer.finish().apply(definition)
 }
 
-/// Which of the clauses that [`unmarked`] writes get parentheses.
+/// Which of the clauses that [`markers_to_clauses`] writes get parentheses.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parentheses {
+pub(crate) enum ParenthesesMode {
     /// All, as PostgreSQL shows an expression.
     All,
     /// All but the keys of a CREATE INDEX statement.
@@ -450,15 +457,15 @@ pub(crate) enum Parentheses {
     None,
 }
 
-impl Parentheses {
+impl ParenthesesMode {
     /// Returns what PostgreSQL does for an expression in its pretty or its plain format.
-    pub(crate) fn of_format(is_pretty: bool) -> Self {
-        if is_pretty { Parentheses::Operands } else { Parentheses::All }
+    pub(crate) fn for_format(is_pretty: bool) -> Self {
+        if is_pretty { ParenthesesMode::Operands } else { ParenthesesMode::All }
     }
 }
 
 /// Turns the markers of a text into COLLATE clauses. `display` maps the name in a marker to the name to write.
-pub(crate) fn unmarked(text: &str, parentheses: Parentheses, display: &dyn Fn(&str) -> String) -> String {
+pub(crate) fn markers_to_clauses(text: &str, parentheses: ParenthesesMode, display: &dyn Fn(&str) -> String) -> String {
     let mut text = text.to_owned();
     while let Some((range, clause)) = text.contains(MARKER).then(|| last_clause(&text, parentheses, display)).flatten()
     {
@@ -470,39 +477,39 @@ pub(crate) fn unmarked(text: &str, parentheses: Parentheses, display: &dyn Fn(&s
 /// Returns the byte range of the last marker, which has no other within it, and the COLLATE clause that it stands for.
 fn last_clause(
     text: &str,
-    parentheses: Parentheses,
+    parentheses: ParenthesesMode,
     display: &dyn Fn(&str) -> String,
 ) -> Option<(Range<usize>, String)> {
     let tokens = Tokens::new(text);
     let name = (0..tokens.all.len()).rfind(|at| tokens.word(*at) == MARKER && tokens.word(at + 1) == "(")?;
     let first = if tokens.word(name.wrapping_sub(1)) == "." { name.checked_sub(2)? } else { name };
-    let (comma, close) = (tokens.until(name + 2, &[","]), tokens.until(name + 2, &[]));
+    let (comma, close) = (tokens.scan_until(name + 2, &[","]), tokens.scan_until(name + 2, &[]));
     let collation = display(tokens.all.get(comma + 1)?.text()?);
     let operand = &text[tokens.span(name + 2..comma)];
     let is_key = || {
         let keys = (0..first).find(|at| tokens.word(*at) == "(").map_or(first, |open| open + 1);
         let mut starts = std::iter::successors(Some(keys), |start| {
-            Some(tokens.until(*start, &[","])).filter(|end| tokens.word(*end) == ",").map(|end| end + 1)
+            Some(tokens.scan_until(*start, &[","])).filter(|end| tokens.word(*end) == ",").map(|end| end + 1)
         });
         starts.any(|start| start == first)
     };
-    let is_key = parentheses == Parentheses::ExceptKeys && is_key();
+    let is_key = parentheses == ParenthesesMode::ExceptKeys && is_key();
     let clause = match if is_key { is_bare_key(operand) } else { binds_tighter(operand) } {
         true => format!("{operand} COLLATE {collation}"),
         false => format!("({operand}) COLLATE {collation}"),
     };
     // The deparser puts parentheses around a call in ORDER BY and GROUP BY.
     let (before, after) = (first.wrapping_sub(1), close + 1);
-    let is_enclosed = tokens.is(before, &["("])
-        && tokens.is(before.wrapping_sub(1), &["by"])
-        && tokens.is(after, &[")"])
-        && !tokens.is(after + 1, &["::", ".", "["]);
+    let is_enclosed = tokens.is_any_of(before, &["("])
+        && tokens.is_any_of(before.wrapping_sub(1), &["by"])
+        && tokens.is_any_of(after, &[")"])
+        && !tokens.is_any_of(after + 1, &["::", ".", "["]);
     let is_operator = |at: usize| tokens.word(at).starts_with(|sign: char| "+-*/<>=~!@#%^&|`?:".contains(sign));
-    let is_operand = is_operator(before) || is_operator(after) || tokens.is(after, &["is"]);
+    let is_operand = is_operator(before) || is_operator(after) || tokens.is_any_of(after, &["is"]);
     let is_bare = is_key
         || is_enclosed
-        || parentheses == Parentheses::None
-        || (parentheses == Parentheses::Operands && !is_operand);
+        || parentheses == ParenthesesMode::None
+        || (parentheses == ParenthesesMode::Operands && !is_operand);
     let range = tokens.span(first..close + 1);
     let space = if text[range.end..].starts_with(char::is_alphanumeric) { " " } else { "" };
     Some((range, if is_bare { clause + space } else { format!("({clause})") }))
@@ -524,7 +531,7 @@ fn is_bare_key(expression: &str) -> bool {
 
 /// Parses an expression with a COLLATE clause after it. Returns its tree if the clause applies to all of it.
 fn collated_operand(expression: &str) -> Option<Node> {
-    let Node::RawStmt(raw) = statements(&format!("SELECT {expression} COLLATE c")).pop()? else { return None };
+    let Node::RawStmt(raw) = parse_statements(&format!("SELECT {expression} COLLATE c")).pop()? else { return None };
     let Node::SelectStmt(mut select) = raw.stmt? else { return None };
     let Node::ResTarget(target) = select.targetList.pop()?? else { return None };
     if let Node::CollateClause(clause) = target.val? { clause.arg } else { None }
@@ -548,14 +555,14 @@ mod tests {
             ("f((a)[1] COLLATE x)", "f(m((a)[1],'x'))"),
         ] {
             let text = format!("SELECT WHERE {condition}");
-            let marked = marked(&text).unwrap();
+            let marked = with_markers(&text).unwrap();
             assert_eq!(compact(&marked), format!("SELECTWHERE{expected}"));
-            assert_eq!(compact(&unmarked(&marked, Parentheses::None, &str::to_owned)), compact(&text));
+            assert_eq!(compact(&markers_to_clauses(&marked, ParenthesesMode::None, &str::to_owned)), compact(&text));
         }
     }
 
     #[test]
     fn an_output_column_keeps_its_name() {
-        assert_eq!(compact(&marked("SELECT a COLLATE x FROM t").unwrap()), "SELECTm(a,'x')ASaFROMt");
+        assert_eq!(compact(&with_markers("SELECT a COLLATE x FROM t").unwrap()), "SELECTm(a,'x')ASaFROMt");
     }
 }

@@ -88,7 +88,7 @@ impl ControlStatement {
             },
             Node::ListenStmt(listen) => Self::Listen(owned(listen.conditionname.as_deref())?),
             Node::UnlistenStmt(unlisten) => Self::Unlisten(owned(unlisten.conditionname.as_deref())),
-            _ => Self::Transaction(TransactionControl::of(parsed)?),
+            _ => Self::Transaction(TransactionControl::from_parsed(parsed)?),
         })
     }
 
@@ -100,7 +100,7 @@ impl ControlStatement {
 }
 
 impl TransactionControl {
-    fn of(parsed: &ParsedStatement) -> Option<Self> {
+    fn from_parsed(parsed: &ParsedStatement) -> Option<Self> {
         let modes = || TransactionModes::of(parsed).map(Self::Modes);
         match &parsed.node {
             Node::TransactionStmt(statement) => {

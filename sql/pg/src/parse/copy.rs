@@ -63,7 +63,7 @@ impl Copy {
         if matches!(copy.query, Some(Node::MergeStmt(_))) {
             return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, "MERGE not supported in COPY"));
         }
-        let ((query, query_at), condition) = parts(text, copy)?;
+        let ((query, query_at), condition) = query_and_where_text(text, copy)?;
         let table = match &copy.relation {
             Some(name) if name.catalogname.is_some() => return Err(not_yet("a table name with a database")),
             Some(name) => Some((
@@ -84,13 +84,13 @@ impl Copy {
             condition,
             from: copy.is_from,
             on_server: copy.is_program || copy.filename.is_some(),
-            options: copy.options.iter().flatten().filter_map(option).collect(),
+            options: copy.options.iter().flatten().filter_map(read_option).collect(),
         })
     }
 }
 
 /// Extracts the text of the parenthesised query and of the WHERE condition, which the parse tree does not keep.
-fn parts(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>)> {
+fn query_and_where_text(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>)> {
     let mut lexer = Lexer::new(text);
     let (open, close) = (character(b'('), character(b')'));
     let (mut depth, mut begun, mut query, mut condition) = (0usize, None, (String::new(), 0), None);
@@ -115,7 +115,7 @@ fn parts(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>
     Ok((query, condition))
 }
 
-fn string(node: &Node) -> Option<&str> {
+fn as_string(node: &Node) -> Option<&str> {
     match node {
         Node::String(text) => Some(text),
         _ => None,
@@ -123,10 +123,10 @@ fn string(node: &Node) -> Option<&str> {
 }
 
 fn names(list: &[Option<Node>]) -> Vec<String> {
-    list.iter().flatten().filter_map(string).map(str::to_owned).collect()
+    list.iter().flatten().filter_map(as_string).map(str::to_owned).collect()
 }
 
-pub(crate) fn option(node: &Node) -> Option<RawCopyOption> {
+pub(crate) fn read_option(node: &Node) -> Option<RawCopyOption> {
     let Node::DefElem(option) = node else { return None };
     let DefElem { defname, arg, location, .. } = &**option;
     let option_value = match arg {

@@ -90,7 +90,7 @@ impl DeclareCursor {
 }
 
 impl CursorMotion {
-    pub(crate) fn of(direction: FetchDirection, count: i64) -> Self {
+    pub(crate) fn from_direction(direction: FetchDirection, count: i64) -> Self {
         match direction {
             FetchDirection::FETCH_FORWARD => CursorMotion::By(count),
             FetchDirection::FETCH_BACKWARD => CursorMotion::By(count.saturating_neg()),
@@ -111,7 +111,7 @@ impl Fetch {
     pub fn of(parsed: &ParsedStatement) -> Result<Self> {
         let Node::FetchStmt(fetch) = &parsed.node else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &**fetch;
-        let motion = CursorMotion::of(*direction, *count);
+        let motion = CursorMotion::from_direction(*direction, *count);
         Ok(Fetch { name: portalname.as_deref().unwrap_or_default().to_owned(), motion, moves: *ismove })
     }
 }

@@ -14,13 +14,13 @@ use rupg_sql::nodes::{
 
 /// Rewrites the IN lists of a statement as explicit comparisons, where the rupg library's handling differs from
 /// PostgreSQL's.
-pub(crate) fn spell_out(node: &mut Node) {
+pub(crate) fn expand_in_lists(node: &mut Node) {
     let mut inner = Vec::new();
-    children(node, &mut inner);
-    inner.into_iter().for_each(spell_out);
+    push_children(node, &mut inner);
+    inner.into_iter().for_each(expand_in_lists);
     if let Node::A_Expr(list) = node
         && list.kind == A_Expr_Kind::AEXPR_IN
-        && let Some(compared) = compared(list)
+        && let Some(compared) = to_comparisons(list)
     {
         *node = compared;
     }
@@ -28,7 +28,7 @@ pub(crate) fn spell_out(node: &mut Node) {
 
 /// Returns for each item of an IN list whether it is compared by itself, or `None` if the rupg library already handles
 /// the list correctly.
-pub(crate) fn single_items(list: &A_Expr) -> Option<Vec<bool>> {
+pub(crate) fn separately_compared_items(list: &A_Expr) -> Option<Vec<bool>> {
     let Some(Node::List(items)) = &list.rexpr else { return None };
     let of_rows = matches!(list.lexpr, Some(Node::RowExpr(_)));
     if items.len() < 2 && !of_rows {
@@ -43,10 +43,10 @@ pub(crate) fn single_items(list: &A_Expr) -> Option<Vec<bool>> {
 }
 
 /// Returns the comparisons that replace an IN list, or `None` if the rupg library already handles the list correctly.
-fn compared(list: &A_Expr) -> Option<Node> {
+fn to_comparisons(list: &A_Expr) -> Option<Node> {
     let Some(Node::List(items)) = &list.rexpr else { return None };
     let (mut apart, mut together) = (List::new(), List::new());
-    for (is_single, item) in single_items(list)?.into_iter().zip(items.iter().cloned()) {
+    for (is_single, item) in separately_compared_items(list)?.into_iter().zip(items.iter().cloned()) {
         if is_single { apart.push(item) } else { together.push(item) }
     }
     let excludes = matches!(list.name.last(), Some(Some(Node::String(name))) if &**name == "<>");
@@ -85,7 +85,7 @@ pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Nod
         if !items.is_empty() {
             break (node, items);
         }
-        children(node, &mut open);
+        push_children(node, &mut open);
     };
     // Only the list's items are to be analysed. So append a nonexistent column, which makes the analysis stop with an
     // error right after them.
@@ -116,7 +116,7 @@ fn reads_column(node: &mut Node) -> bool {
         _ => {}
     }
     let mut inner = Vec::new();
-    children(node, &mut inner);
+    push_children(node, &mut inner);
     inner.into_iter().any(reads_column)
 }
 
@@ -136,125 +136,125 @@ fn is_correlated(subquery: &mut Node) -> bool {
             }
             _ => {}
         }
-        children(node, &mut open);
+        push_children(node, &mut open);
     }
     names.iter().any(|relation| !direct.contains(relation))
 }
 
-fn each<'a>(list: &'a mut List, out: &mut Vec<&'a mut Node>) {
+fn push_list<'a>(list: &'a mut List, out: &mut Vec<&'a mut Node>) {
     out.extend(list.iter_mut().flatten());
 }
 
-fn with<'a>(clause: &'a mut Option<Box<WithClause>>, out: &mut Vec<&'a mut Node>) {
-    clause.iter_mut().for_each(|clause| each(&mut clause.ctes, out));
+fn push_ctes<'a>(clause: &'a mut Option<Box<WithClause>>, out: &mut Vec<&'a mut Node>) {
+    clause.iter_mut().for_each(|clause| push_list(&mut clause.ctes, out));
 }
 
-fn select<'a>(select: &'a mut SelectStmt, out: &mut Vec<&'a mut Node>) {
+fn push_select_children<'a>(select: &'a mut SelectStmt, out: &mut Vec<&'a mut Node>) {
     let SelectStmt {
         distinctClause, targetList, fromClause, groupClause, windowClause, valuesLists, sortClause, ..
     } = select;
     for list in [distinctClause, targetList, fromClause, groupClause, windowClause, valuesLists, sortClause] {
-        each(list, out);
+        push_list(list, out);
     }
     let SelectStmt { whereClause, havingClause, limitOffset, limitCount, .. } = select;
     for one in [whereClause, havingClause, limitOffset, limitCount] {
         out.extend(one);
     }
-    with(&mut select.withClause, out);
+    push_ctes(&mut select.withClause, out);
     for part in [&mut select.larg, &mut select.rarg].into_iter().flatten() {
-        self::select(part, out);
+        push_select_children(part, out);
     }
 }
 
 /// Appends the children of a parse node that may contain expressions.
-pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
+pub(crate) fn push_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
-        Node::List(list) => each(list, out),
+        Node::List(list) => push_list(list, out),
         Node::A_Expr(expr) => out.extend(expr.lexpr.iter_mut().chain(&mut expr.rexpr)),
-        Node::BoolExpr(expr) => each(&mut expr.args, out),
+        Node::BoolExpr(expr) => push_list(&mut expr.args, out),
         Node::SubLink(link) => out.extend(link.testexpr.iter_mut().chain(&mut link.subselect)),
-        Node::RowExpr(row) => each(&mut row.args, out),
+        Node::RowExpr(row) => push_list(&mut row.args, out),
         Node::CaseExpr(case) => {
             out.extend(case.arg.iter_mut().chain(&mut case.defresult));
-            each(&mut case.args, out);
+            push_list(&mut case.args, out);
         }
         Node::CaseWhen(when) => out.extend(when.expr.iter_mut().chain(&mut when.result)),
-        Node::CoalesceExpr(expr) => each(&mut expr.args, out),
-        Node::MinMaxExpr(expr) => each(&mut expr.args, out),
+        Node::CoalesceExpr(expr) => push_list(&mut expr.args, out),
+        Node::MinMaxExpr(expr) => push_list(&mut expr.args, out),
         Node::NullTest(test) => out.extend(&mut test.arg),
         Node::BooleanTest(test) => out.extend(&mut test.arg),
         Node::TypeCast(cast) => out.extend(&mut cast.arg),
         Node::CollateClause(clause) => out.extend(&mut clause.arg),
         Node::NamedArgExpr(argument) => out.extend(&mut argument.arg),
-        Node::A_ArrayExpr(array) => each(&mut array.elements, out),
+        Node::A_ArrayExpr(array) => push_list(&mut array.elements, out),
         Node::A_Indirection(indirection) => {
             out.extend(&mut indirection.arg);
-            each(&mut indirection.indirection, out);
+            push_list(&mut indirection.indirection, out);
         }
         Node::A_Indices(indices) => out.extend(indices.lidx.iter_mut().chain(&mut indices.uidx)),
         Node::FuncCall(call) => {
-            each(&mut call.args, out);
-            each(&mut call.agg_order, out);
+            push_list(&mut call.args, out);
+            push_list(&mut call.agg_order, out);
             out.extend(&mut call.agg_filter);
             if let Some(window) = &mut call.over {
-                each(&mut window.partitionClause, out);
-                each(&mut window.orderClause, out);
+                push_list(&mut window.partitionClause, out);
+                push_list(&mut window.orderClause, out);
             }
         }
         Node::ReturnStmt(body) => out.extend(&mut body.returnval),
         Node::XmlExpr(xml) => out.extend(xml.named_args.iter_mut().chain(&mut xml.args).flatten()),
-        Node::GroupingSet(set) => each(&mut set.content, out),
-        Node::GroupingFunc(call) => each(&mut call.args, out),
+        Node::GroupingSet(set) => push_list(&mut set.content, out),
+        Node::GroupingFunc(call) => push_list(&mut call.args, out),
         Node::WindowDef(window) => {
-            each(&mut window.partitionClause, out);
-            each(&mut window.orderClause, out);
+            push_list(&mut window.partitionClause, out);
+            push_list(&mut window.orderClause, out);
         }
         Node::SortBy(item) => out.extend(&mut item.node),
         Node::ResTarget(target) => out.extend(&mut target.val),
         Node::MultiAssignRef(assigned) => out.extend(&mut assigned.source),
         Node::JoinExpr(join) => out.extend(join.larg.iter_mut().chain(&mut join.rarg).chain(&mut join.quals)),
         Node::RangeSubselect(subquery) => out.extend(&mut subquery.subquery),
-        Node::RangeFunction(function) => each(&mut function.functions, out),
+        Node::RangeFunction(function) => push_list(&mut function.functions, out),
         Node::CommonTableExpr(query) => out.extend(&mut query.ctequery),
-        Node::SelectStmt(query) => select(query, out),
-        other => change(other, out),
+        Node::SelectStmt(query) => push_select_children(query, out),
+        other => push_dml_children(other, out),
     }
 }
 
 /// Appends the children of an INSERT, UPDATE, DELETE or MERGE node that may contain expressions.
-fn change<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
+fn push_dml_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::InsertStmt(insert) => {
             out.extend(&mut insert.selectStmt);
-            with(&mut insert.withClause, out);
+            push_ctes(&mut insert.withClause, out);
             if let Some(conflict) = &mut insert.onConflictClause {
-                each(&mut conflict.targetList, out);
+                push_list(&mut conflict.targetList, out);
                 out.extend(&mut conflict.whereClause);
             }
-            insert.returningClause.iter_mut().for_each(|returning| each(&mut returning.exprs, out));
+            insert.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
         }
         Node::UpdateStmt(update) => {
-            each(&mut update.targetList, out);
-            each(&mut update.fromClause, out);
+            push_list(&mut update.targetList, out);
+            push_list(&mut update.fromClause, out);
             out.extend(&mut update.whereClause);
-            with(&mut update.withClause, out);
-            update.returningClause.iter_mut().for_each(|returning| each(&mut returning.exprs, out));
+            push_ctes(&mut update.withClause, out);
+            update.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
         }
         Node::DeleteStmt(delete) => {
-            each(&mut delete.usingClause, out);
+            push_list(&mut delete.usingClause, out);
             out.extend(&mut delete.whereClause);
-            with(&mut delete.withClause, out);
-            delete.returningClause.iter_mut().for_each(|returning| each(&mut returning.exprs, out));
+            push_ctes(&mut delete.withClause, out);
+            delete.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
         }
         Node::MergeStmt(merge) => {
             out.extend(merge.sourceRelation.iter_mut().chain(&mut merge.joinCondition));
-            each(&mut merge.mergeWhenClauses, out);
-            with(&mut merge.withClause, out);
+            push_list(&mut merge.mergeWhenClauses, out);
+            push_ctes(&mut merge.withClause, out);
         }
         Node::MergeWhenClause(clause) => {
             out.extend(&mut clause.condition);
-            each(&mut clause.targetList, out);
-            each(&mut clause.values, out);
+            push_list(&mut clause.targetList, out);
+            push_list(&mut clause.values, out);
         }
         _ => {}
     }

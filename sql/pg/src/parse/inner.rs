@@ -4,7 +4,7 @@ use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, character, nodes::Node, token};
 
 use crate::parse::{
-    copy::{RawCopyOption, option},
+    copy::{RawCopyOption, read_option},
     parsed::{ParsedStatement, parse},
 };
 
@@ -47,7 +47,7 @@ pub struct Execute {
 }
 
 impl Inner {
-    fn behind(text: &str, at: usize) -> Self {
+    fn from_offset(text: &str, at: usize) -> Self {
         let rest = text.get(at..).unwrap_or_default();
         let blank = rest.len() - rest.trim_start().len();
         let rest = rest.trim().trim_end_matches(';').trim_end();
@@ -64,7 +64,7 @@ fn parse_single(text: &str) -> Result<ParsedStatement> {
 
 /// Reads up to the `)` that matches an already consumed `(`. Returns the start and end offsets of the `)`, and the
 /// offsets of the top-level commas between the two.
-fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
+fn skip_to_closing_paren(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
     let (mut depth, mut commas) = (1usize, Vec::new());
     loop {
         let token = lexer.next_token()?;
@@ -86,7 +86,7 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
 
 /// Reads the rest of a list whose `(` ends at the offset `begin` of `text`, and returns the text of each item.
 fn list_items<'a>(lexer: &mut Lexer<'_>, text: &'a str, begin: usize) -> Result<Vec<&'a str>> {
-    let (close, _, commas) = closed(lexer)?;
+    let (close, _, commas) = skip_to_closing_paren(lexer)?;
     let begins = std::iter::once(begin).chain(commas.iter().map(|comma| comma + 1));
     let ends = commas.iter().copied().chain([close]);
     Ok(begins.zip(ends).map(|(begin, end)| text.get(begin..end).unwrap_or_default()).collect())
@@ -120,18 +120,18 @@ impl Explain {
     /// Converts a parsed EXPLAIN, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = &parsed.node else { return Err(Error::internal("no EXPLAIN")) };
-        let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(option).collect();
+        let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(read_option).collect();
         let mut lexer = Lexer::new(text);
         let mut end = lexer.next_token()?.end;
         for _ in &options {
             let token = lexer.next_token()?;
             if Some(token.kind) == character(b'(') {
-                end = closed(&mut lexer)?.1;
+                end = skip_to_closing_paren(&mut lexer)?.1;
                 break;
             }
             end = token.end;
         }
-        Ok(Explain { options, statement: Inner::behind(text, end) })
+        Ok(Explain { options, statement: Inner::from_offset(text, end) })
     }
 }
 
@@ -150,7 +150,7 @@ impl Prepare {
             }
         };
         let name = prepare.name.as_deref().unwrap_or_default().to_owned();
-        Ok(Prepare { name, types, statement: Inner::behind(text, end) })
+        Ok(Prepare { name, types, statement: Inner::from_offset(text, end) })
     }
 }
 

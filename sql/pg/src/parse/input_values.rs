@@ -18,7 +18,7 @@ pub fn set_uncommitted_label_test(test: fn(u32) -> bool) {
 
 /// Returns `value`, which was parsed from `text` as the type `type_oid`. Fails as [`check`] does, and with 22P02 for an
 /// array of empty arrays, or for a snapshot with an invalid transaction id.
-pub(crate) fn checked(type_oid: u32, text: &str, value: Value) -> Result<Value> {
+pub(crate) fn validate_parsed(type_oid: u32, text: &str, value: Value) -> Result<Value> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
     match &value {
         Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1 => {

@@ -39,7 +39,7 @@ pub fn is_word_letter(letter: char) -> bool {
 /// operators that the keywords imply, such as `=` for IN.
 pub fn words(text: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    collect(text, MAX_DEPTH, &mut found);
+    collect_names(text, MAX_DEPTH, &mut found);
     for (keyword, operators) in IMPLIED_OPERATORS {
         if found.contains(keyword) {
             found.extend(operators.iter().map(|name| (*name).to_owned()));
@@ -49,7 +49,7 @@ pub fn words(text: &str) -> BTreeSet<String> {
     found
 }
 
-fn add(name: &str, found: &mut BTreeSet<String>) {
+fn add_name(name: &str, found: &mut BTreeSet<String>) {
     // `_t` is the array type of `t`.
     for name in
         std::iter::successors(Some(&name[..name.floor_char_boundary(MAX_NAME_BYTES)]), |rest| rest.strip_prefix('_'))
@@ -60,13 +60,13 @@ fn add(name: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
+fn collect_names(text: &str, depth: usize, found: &mut BTreeSet<String>) {
     // The text may be the content of a string literal, which need not be valid SQL. So treat every run of letters as a
     // possible object name.
     for word in text.split(|letter| !is_word_letter(letter)) {
-        add(word, found);
+        add_name(word, found);
         if word.bytes().any(|letter| letter.is_ascii_uppercase()) {
-            add(&word.to_ascii_lowercase(), found);
+            add_name(&word.to_ascii_lowercase(), found);
         }
     }
     if depth == 0 || !text.contains(['"', '\'', '$']) {
@@ -75,15 +75,15 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
     let mut tokens = Tokens::new(text);
     while let Some(next) = tokens.next_token().ok().filter(|next| next.kind != 0) {
         match (next.kind, next.text()) {
-            (token::IDENT, Some(name)) => add(name, found),
+            (token::IDENT, Some(name)) => add_name(name, found),
             (token::SCONST, Some(content)) => {
                 // The string literal may be a `regclass` constant such as `'app.my-table'`, whose name need not be a
                 // valid identifier. So treat the part after its last dot as a possible object name.
                 let name = content.rsplit('.').next().filter(|name| name.len() <= MAX_NAME_BYTES);
-                add(&name.unwrap_or_default().trim().to_ascii_lowercase(), found);
+                add_name(&name.unwrap_or_default().trim().to_ascii_lowercase(), found);
                 let is_verbatim = next.end - next.start == content.len() + 2;
                 if !is_verbatim || content.contains(['"', '$']) {
-                    collect(content, depth - 1, found);
+                    collect_names(content, depth - 1, found);
                 }
             }
             _ => {}
@@ -94,10 +94,10 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
 /// Returns whether the SQL text may call `nextval`, `currval` or `setval` with a computed argument instead of a string
 /// literal. The sequence is then not known before execution.
 pub fn computes_sequence(text: &str) -> bool {
-    computes_within(text, MAX_DEPTH)
+    has_computed_sequence(text, MAX_DEPTH)
 }
 
-fn computes_within(text: &str, depth: usize) -> bool {
+fn has_computed_sequence(text: &str, depth: usize) -> bool {
     let mut lexer = Tokens::new(text);
     let tokens = Vec::from_iter(std::iter::from_fn(|| lexer.next_token().ok().filter(|next| next.kind != 0)));
     let word = |at: usize| {
@@ -105,7 +105,7 @@ fn computes_within(text: &str, depth: usize) -> bool {
     };
     let is_string = |at: usize| tokens.get(at).is_some_and(|token| token.kind == token::SCONST);
     (0..tokens.len()).any(|at| match word(at) {
-        content if is_string(at) => depth > 0 && computes_within(content, depth - 1),
+        content if is_string(at) => depth > 0 && has_computed_sequence(content, depth - 1),
         "nextval" | "currval" | "setval" if word(at + 1) == "(" => {
             let behind = if word(at + 3) == "::" { at + 5 } else { at + 3 };
             !is_string(at + 2) || word(at + 2).parse::<u32>().is_ok() || !matches!(word(behind), ")" | ",")

@@ -22,7 +22,7 @@ const FUNCTIONS: [&str; 11] = [
 ];
 
 /// Returns the edits that quote the names in `text` that became keywords after PostgreSQL 15.
-pub(crate) fn quotes(text: &str) -> Edits {
+pub(crate) fn quoting_edits(text: &str) -> Edits {
     let mut edits = Edits::default();
     // A quick test that avoids lexing most texts.
     let lower = text.to_ascii_lowercase();

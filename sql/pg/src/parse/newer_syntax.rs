@@ -8,7 +8,7 @@ use rupg_types::{PathItem, PathOp, Value};
 use super::regex_locale::each_path_item;
 
 /// Returns the syntax error that PostgreSQL 15 raises for this parse node, if the node is syntax from a later version.
-pub(crate) fn refusal(node: &Node) -> Option<Error> {
+pub(crate) fn pg15_syntax_error(node: &Node) -> Option<Error> {
     match node {
         Node::RangeSubselect(query) if query.alias.is_none() => {
             let is_values = matches!(&query.subquery, Some(Node::SelectStmt(select)) if !select.valuesLists.is_empty());
@@ -26,7 +26,7 @@ pub(crate) fn refusal(node: &Node) -> Option<Error> {
 }
 
 /// Fails with 42601 if a `jsonpath` uses a method added after PostgreSQL 15.
-pub(crate) fn check_path(value: &Value) -> Result<()> {
+pub(crate) fn check_jsonpath(value: &Value) -> Result<()> {
     use PathOp::{Abs, Ceiling, Datetime, Double, Floor, KeyValue, Size, Type};
     let Value::JsonPath(path) = value else { return Ok(()) };
     each_path_item(&mut path.expr.clone(), &mut |item| match item {

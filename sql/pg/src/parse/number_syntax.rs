@@ -20,7 +20,7 @@ use crate::parse::{
 const INFINITY: &str = "infinity";
 
 /// Returns whether the text has a digit before an underscore, or one of the prefixes `0x`, `0o` and `0b`.
-fn has_later_form(text: &str) -> bool {
+fn has_newer_syntax(text: &str) -> bool {
     let is_later = |pair: &[u8]| {
         matches!((pair[0], pair[1].to_ascii_lowercase()), (b'0'..=b'9', b'_') | (b'0', b'x' | b'o' | b'b'))
     };
@@ -29,9 +29,9 @@ fn has_later_form(text: &str) -> bool {
 
 /// Fails with 42601 if a statement has a numeric constant in PostgreSQL 16's syntax.
 pub(crate) fn check_constants(text: &str) -> Result<()> {
-    let tokens = if has_later_form(text) { Tokens::new(text).all } else { Vec::new() };
+    let tokens = if has_newer_syntax(text) { Tokens::new(text).all } else { Vec::new() };
     let mut numbers = tokens.iter().filter(|found| matches!(found.kind, token::ICONST | token::FCONST));
-    numbers.find(|number| has_later_form(&text[number.start..number.end])).map_or(Ok(()), |number| {
+    numbers.find(|number| has_newer_syntax(&text[number.start..number.end])).map_or(Ok(()), |number| {
         let message = format!("trailing junk after numeric literal at or near \"{}\"", &text[number.start..number.end]);
         Err(Error::new(SqlState::SYNTAX_ERROR, message).at(number.start))
     })
@@ -80,7 +80,7 @@ pub(crate) fn may_contain_numbers(type_oid: u32) -> bool {
 /// Checks the text input of one scalar value. Fails with 22P02 for a number in PostgreSQL 16's syntax, and with 22007
 /// for an infinity that PostgreSQL 15 rejects.
 pub(crate) fn check_number(type_oid: u32, text: &str) -> Result<()> {
-    if is_number(type_oid) && has_later_form(text) {
+    if is_number(type_oid) && has_newer_syntax(text) {
         let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(type_oid));
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
     }
@@ -102,7 +102,7 @@ pub(crate) fn check_number(type_oid: u32, text: &str) -> Result<()> {
 /// function to report.
 pub(crate) fn check_input(type_oid: u32, text: &str, session: &dyn Session) -> Result<()> {
     let is_infinity = |word: &[u8]| word.eq_ignore_ascii_case(INFINITY.as_bytes());
-    if !has_later_form(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {
+    if !has_newer_syntax(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {
         return Ok(());
     }
     let base_oid = types::base(type_oid);

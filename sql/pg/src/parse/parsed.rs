@@ -34,7 +34,7 @@ pub struct ParsedStatement {
     pub(crate) later_syntax: Option<Error>,
     /// The quotes that [`newer_keywords`] inserted into the client's text before parsing. They are needed to map error
     /// positions back to the original text.
-    pub(crate) quotes: Option<Arc<Edits>>,
+    pub(crate) quoting_edits: Option<Arc<Edits>>,
 }
 
 /// The category of a statement.
@@ -62,11 +62,14 @@ pub fn parse_count() -> u64 {
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     PARSES.set(PARSES.get() + 1);
-    let quotes = newer_keywords::quotes(text);
+    let quotes = newer_keywords::quoting_edits(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
     let quotes = Arc::new(quotes);
-    let statements = parse_verbatim(&quoted).map_err(|error| quotes.locate(error))?;
-    Ok(statements.into_iter().map(|parsed| ParsedStatement { quotes: Some(Arc::clone(&quotes)), ..parsed }).collect())
+    let statements = parse_verbatim(&quoted).map_err(|error| quotes.map_error_position(error))?;
+    Ok(statements
+        .into_iter()
+        .map(|parsed| ParsedStatement { quoting_edits: Some(Arc::clone(&quotes)), ..parsed })
+        .collect())
 }
 
 /// Returns whether PostgreSQL's grammar accepts both texts, and reads them as the same single statement.
@@ -95,10 +98,10 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
             Ok(length) => (start + length).min(text.len()),
         };
         if let Some(mut node) = raw.stmt {
-            in_lists::spell_out(&mut node);
+            in_lists::expand_in_lists(&mut node);
             let (has_collate, mut later_syntax) = (super::collate::may_have_clause(&text[start..end]), None);
             each_node(&mut node, &mut |part| {
-                later_syntax = later_syntax.take().or_else(|| newer_syntax::refusal(part));
+                later_syntax = later_syntax.take().or_else(|| newer_syntax::pg15_syntax_error(part));
             });
             let (text, range) = (Arc::clone(&text), start..end);
             statements.push(ParsedStatement {
@@ -109,7 +112,7 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
                 has_written_casts: false,
                 has_collate,
                 later_syntax,
-                quotes: None,
+                quoting_edits: None,
             });
         }
     }
@@ -124,7 +127,7 @@ impl ParsedStatement {
 
     /// Returns whether the locations in the parse tree refer to exactly this text.
     pub fn is_parsed_from(&self, text: &str) -> bool {
-        self.quotes.is_none() && *self.text == *text
+        self.quoting_edits.is_none() && *self.text == *text
     }
 
     /// Returns the whole SQL text that the parse tree's locations refer to, and the byte range of this statement within
@@ -314,6 +317,6 @@ pub fn quoted(name: &str) -> String {
 }
 
 /// Returns `schema.name`, with each part quoted if necessary.
-pub(crate) fn qualified(schema: &str, name: &str) -> String {
+pub(crate) fn qualified_name(schema: &str, name: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(name))
 }

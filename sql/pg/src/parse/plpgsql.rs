@@ -64,7 +64,7 @@ pub(crate) trait BodyEnv: Env {
 pub(crate) type DeclaredTypes = Vec<(TypeName, Option<Type>)>;
 
 /// Converts a report of the crate `plpgsql` to an error.
-pub(crate) fn error_of(report: Report) -> Error {
+pub(crate) fn report_to_error(report: Report) -> Error {
     let state = report.get(Item::SqlState).and_then(SqlState::parse).unwrap_or(SqlState::INTERNAL_ERROR);
     let mut error = Error::new(state, report.get(Item::Message).unwrap_or_default()).with_position(report.position);
     if let Some(detail) = report.get(Item::Detail) {
@@ -80,8 +80,8 @@ pub(crate) fn error_of(report: Report) -> Error {
     names.fold(error, |error, (object, name)| error.with_object(object, name))
 }
 
-/// The inverse of [`error_of`].
-pub(crate) fn report_of(error: &Error) -> Report {
+/// The inverse of [`report_to_error`].
+pub(crate) fn error_to_report(error: &Error) -> Report {
     let texts = [(Item::Detail, error.detail()), (Item::Hint, error.hint()), (Item::Stack, error.context())];
     let mut report = Report::new(error.state().as_str(), error.message());
     for (item, text) in texts.into_iter().chain(OBJECTS.map(|(item, object)| (item, error.object(object)))) {
@@ -143,7 +143,7 @@ pub(crate) fn declared_type(name: &TypeName, env: &dyn BodyEnv) -> Result<Option
 }
 
 /// Returns what the extra check `name` does under these custom settings; `None` if it is off.
-pub(crate) fn extra_check(name: &str, settings: &BTreeMap<String, String>) -> Option<ExtraCheck> {
+pub(crate) fn extra_check_level(name: &str, settings: &BTreeMap<String, String>) -> Option<ExtraCheck> {
     let is_listed = |setting: &str| {
         let mut items = settings.get(setting).into_iter().flat_map(|list| list.split(',')).map(str::trim);
         items.any(|item| item.eq_ignore_ascii_case(name) || item.eq_ignore_ascii_case("all"))
@@ -155,13 +155,13 @@ pub(crate) fn extra_check(name: &str, settings: &BTreeMap<String, String>) -> Op
 struct CatalogResolver<'a> {
     env: &'a dyn BodyEnv,
     checks_syntax: bool,
-    declared: RefCell<DeclaredTypes>,
+    declared_types: RefCell<DeclaredTypes>,
 }
 
 impl Resolver for CatalogResolver<'_> {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>, Report> {
-        let found = declared_type(name, self.env).map_err(|error| report_of(&error))?;
-        self.declared.borrow_mut().push((name.clone(), found));
+        let found = declared_type(name, self.env).map_err(|error| error_to_report(&error))?;
+        self.declared_types.borrow_mut().push((name.clone(), found));
         Ok(found)
     }
 
@@ -170,16 +170,16 @@ impl Resolver for CatalogResolver<'_> {
             return Ok(());
         }
         let message = format!("variable \"{name}\" has pseudo-type {}", types::name(data_type.oid));
-        Err(report_of(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
+        Err(error_to_report(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
     }
 
     fn collation(&self, name: &[&str], data_type: Type) -> Result<u32, Report> {
         let name = Vec::from_iter(name.iter().map(|part| (*part).to_owned()));
-        self.env.named_collation(&name, data_type.oid).map_err(|error| report_of(&error))
+        self.env.named_collation(&name, data_type.oid).map_err(|error| error_to_report(&error))
     }
 
     fn check_syntax(&self, statement: &str) -> Result<(), Report> {
-        if self.checks_syntax { parse(statement).map(drop).map_err(|error| report_of(&error)) } else { Ok(()) }
+        if self.checks_syntax { parse(statement).map(drop).map_err(|error| error_to_report(&error)) } else { Ok(()) }
     }
 
     fn condition(&self, name: &str) -> Vec<String> {
@@ -187,7 +187,7 @@ impl Resolver for CatalogResolver<'_> {
     }
 }
 
-fn tokens(source: &str) -> Result<Vec<Token>> {
+fn tokenize(source: &str) -> Result<Vec<Token>> {
     let (mut lexer, mut tokens) = (Lexer::new(source), Vec::new());
     loop {
         let next = lexer.next_token().map_err(|error| {
@@ -208,15 +208,15 @@ fn tokens(source: &str) -> Result<Vec<Token>> {
 }
 
 /// Parses a body. With `checks_syntax`, its SQL is parsed too. The position of an error refers to `source`.
-pub(crate) fn program(
+pub(crate) fn parse_body(
     source: &str,
     signature: &Signature,
     env: &dyn BodyEnv,
     checks_syntax: bool,
 ) -> Result<(Program, DeclaredTypes)> {
-    let resolver = CatalogResolver { env, checks_syntax, declared: RefCell::default() };
-    let program = plpgsql::parse(source, tokens(source)?, signature, &resolver).map_err(error_of)?;
-    Ok((program, resolver.declared.into_inner()))
+    let resolver = CatalogResolver { env, checks_syntax, declared_types: RefCell::default() };
+    let program = plpgsql::parse(source, tokenize(source)?, signature, &resolver).map_err(report_to_error)?;
+    Ok((program, resolver.declared_types.into_inner()))
 }
 
 /// Returns whether an entry of `pg_proc.proargmodes` is that of an output parameter.
@@ -284,13 +284,13 @@ pub(crate) fn validate(function: &Function, env: &dyn BodyEnv) -> Result<Vec<Err
     };
     let parameters = Vec::from_iter(declared_parameters(function).iter().copied().map(example));
     let signature = signature(function, &parameters, example(function.rettype), Options::default());
-    let (program, _) = program(&function.src, &Signature { is_validated: true, ..signature }, env, true)?;
-    let mut shadowing = program.shadowing.into_iter().map(error_of);
-    match extra_check("shadowed_variables", env.custom_settings()) {
+    let (program, _) = parse_body(&function.src, &Signature { is_validated: true, ..signature }, env, true)?;
+    let mut shadowing = program.shadowing.into_iter().map(report_to_error);
+    match extra_check_level("shadowed_variables", env.custom_settings()) {
         Some(ExtraCheck::Error) => shadowing.next().map_or(Ok(Vec::new()), Err),
         Some(ExtraCheck::Warning) => {
             let statement = function.body.as_ref().map_or("", |body| body.text.as_str());
-            Ok(shadowing.map(|warning| in_statement(warning, &function.src, statement)).collect())
+            Ok(shadowing.map(|warning| map_error_to_statement(warning, &function.src, statement)).collect())
         }
         None => Ok(Vec::new()),
     }
@@ -298,17 +298,17 @@ pub(crate) fn validate(function: &Function, env: &dyn BodyEnv) -> Result<Vec<Err
 
 /// Moves an error's position from `code` to the statement that quotes it. If that has escapes, `code` becomes the
 /// error's internal query instead.
-fn in_statement(error: Error, code: &str, statement: &str) -> Error {
+fn map_error_to_statement(error: Error, code: &str, statement: &str) -> Error {
     match error.position().zip(statement.find(code)) {
         Some((inner, start)) => error.with_position(Some(start + inner)),
-        None => in_source(error, code),
+        None => with_internal_query(error, code),
     }
 }
 
 /// Checks the code of the DO `statement` like the body of a new function.
 pub(crate) fn validate_inline(code: &str, statement: &str, env: &dyn BodyEnv) -> Result<()> {
-    let parsed = program(code, &inline_signature(Options::default()), env, true);
-    parsed.map(drop).map_err(|error| in_statement(error, code, statement))
+    let parsed = parse_body(code, &inline_signature(Options::default()), env, true);
+    parsed.map(drop).map_err(|error| map_error_to_statement(error, code, statement))
 }
 
 /// Returns the code of DO. Fails with 0A000 or 42704 for a language other than PL/pgSQL.
@@ -335,7 +335,7 @@ pub(crate) fn inline_code(statement: &DoStmt) -> Result<&str> {
 }
 
 /// Makes `source`, a text that the client did not send, the internal query of an error that has a position in it.
-pub(crate) fn in_source(error: Error, source: &str) -> Error {
+pub(crate) fn with_internal_query(error: Error, source: &str) -> Error {
     match error.position() {
         Some(at) => error.with_position(None).with_internal(source, Some(at)),
         None => error,

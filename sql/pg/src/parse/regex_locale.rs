@@ -58,7 +58,7 @@ enum FlagSource {
 /// Returns `None` for any other function.
 ///
 /// The operators on `name` are not listed, because that type has the collation "C" and needs no non-ASCII handling.
-fn flags_of(function: u32) -> Option<FlagSource> {
+fn flag_source(function: u32) -> Option<FlagSource> {
     Some(match function {
         // The case-insensitive operators `~*` and `!~*`.
         1238 | 1239 | 1656 | 1657 => FlagSource::Fixed("i"),
@@ -74,23 +74,23 @@ fn flags_of(function: u32) -> Option<FlagSource> {
 
 /// Returns whether the function's first two arguments are a subject string and a regular expression.
 pub(crate) fn takes_pattern(function: u32) -> bool {
-    flags_of(function).is_some()
+    flag_source(function).is_some()
 }
 
 /// Returns the arguments of a regex function, with the pattern extended so that character classes and case-insensitive
 /// matching also work for non-ASCII characters. The arguments of other functions are returned unchanged. Fails with
 /// 0A000 if the pattern cannot be extended.
-pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
-    if takes_path(function) {
-        return path_arguments(arguments);
+pub(crate) fn expand_arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+    if takes_jsonpath(function) {
+        return expand_jsonpath_arguments(arguments);
     }
-    pattern_arguments(function, arguments, false)
+    expand_pattern_arguments(function, arguments, false)
 }
 
-/// Like [`arguments`], for a function that takes a pattern. With `is_icu`, the character classes are those of ICU
+/// Like [`expand_arguments`], for a function that takes a pattern. With `is_icu`, the character classes are those of ICU
 /// instead of the C library.
-pub(crate) fn pattern_arguments(function: u32, arguments: &[Value], is_icu: bool) -> Result<Cow<'_, [Value]>> {
-    let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flags_of(function), arguments) else {
+pub(crate) fn expand_pattern_arguments(function: u32, arguments: &[Value], is_icu: bool) -> Result<Cow<'_, [Value]>> {
+    let (Some(place), [Value::Text(subject), Value::Text(pattern), ..]) = (flag_source(function), arguments) else {
         return Ok(Cow::Borrowed(arguments));
     };
     let differs_in_ascii =
@@ -113,12 +113,12 @@ pub(crate) fn pattern_arguments(function: u32, arguments: &[Value], is_icu: bool
             }
         }
     }
-    changed[1] = Value::Text(extended(pattern, flags, subject, is_icu)?);
+    changed[1] = Value::Text(expand_pattern(pattern, flags, subject, is_icu)?);
     Ok(Cow::Owned(changed))
 }
 
 /// Returns whether the function takes a document, a `jsonpath` and optional variables: `jsonb_path_…`, `@?` and `@@`.
-pub(crate) fn takes_path(function: u32) -> bool {
+pub(crate) fn takes_jsonpath(function: u32) -> bool {
     matches!(function, 1177 | 1179 | 1180 | 2023 | 2030 | 4005..=4011)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
 
 /// Returns the arguments of a `jsonpath` function, with each `like_regex` pattern rewritten to handle non-ASCII
 /// characters. The characters considered are those in the document, the variables and the path's own strings.
-fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
     let (mut subject, mut has_pattern) = (String::new(), false);
     each_path_item(&mut path.expr, &mut |item| {
@@ -161,7 +161,7 @@ fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
         if let PathItem::LikeRegex { pattern, flags, .. } = item {
             let letters = [(JSONPATH_REGEX_ICASE, 'i'), (JSONPATH_REGEX_QUOTE, 'q')].into_iter();
             let letters = letters.filter(|(bit, _)| *flags & *bit != 0).map(|(_, letter)| letter).collect();
-            *pattern = extended(pattern, letters, &subject, false)?;
+            *pattern = expand_pattern(pattern, letters, &subject, false)?;
             *flags &= !(JSONPATH_REGEX_QUOTE | JSONPATH_REGEX_WSPACE);
         }
         Ok(())
@@ -171,7 +171,7 @@ fn path_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     Ok(Cow::Owned(changed))
 }
 
-fn extended(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
+fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
     let (mut written, mut rest) = (String::new(), pattern);
     if !flags.contains('q') {
         if let Some(literal) = rest.strip_prefix("***=") {
@@ -194,11 +194,11 @@ fn extended(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Re
         let (item, length) = match first {
             _ if flags.contains('q') && first.is_ascii() && !first.is_ascii_alphanumeric() => (format!("\\{first}"), 1),
             '#' if flags.rfind('x') > flags.rfind('t') => (String::new(), rest.find('\n').unwrap_or(rest.len())),
-            '[' if expander.has_escapes && rest.starts_with("[[:<:]]") => (expander.escape('m')?, 7),
-            '[' if expander.has_escapes && rest.starts_with("[[:>:]]") => (expander.escape('M')?, 7),
-            '[' => expander.bracket(rest),
-            _ => match atom(rest, true) {
-                (Atom::Escape(letter), length) if expander.has_escapes => (expander.escape(letter)?, length),
+            '[' if expander.has_escapes && rest.starts_with("[[:<:]]") => (expander.expand_escape('m')?, 7),
+            '[' if expander.has_escapes && rest.starts_with("[[:>:]]") => (expander.expand_escape('M')?, 7),
+            '[' => expander.expand_bracket(rest),
+            _ => match first_atom(rest, true) {
+                (Atom::Escape(letter), length) if expander.has_escapes => (expander.expand_escape(letter)?, length),
                 (Atom::Letter(letter), length) if !letter.is_ascii() => {
                     (format!("[{letter}{}]", expander.other_cases(letter, letter)), length)
                 }
@@ -224,7 +224,7 @@ enum Atom {
 }
 
 /// Returns the first atom of a pattern, and its length in bytes.
-fn atom(pattern: &str, has_escapes: bool) -> (Atom, usize) {
+fn first_atom(pattern: &str, has_escapes: bool) -> (Atom, usize) {
     let mut letters = pattern.chars();
     let first = letters.next().unwrap_or_default();
     let Some(second) = letters.next().filter(|_| first == '\\' && has_escapes) else {
@@ -269,9 +269,9 @@ impl PatternExpander {
 
     /// Returns the non-ASCII characters of the searched string that belong to a character class. `name` is the class's
     /// name, such as `alpha`, or its escape letter, such as `w`.
-    fn class(&self, name: &str) -> String {
+    fn class_members(&self, name: &str) -> String {
         if self.is_icu {
-            return self.icu_class(name);
+            return self.icu_class_members(name);
         }
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
@@ -287,7 +287,7 @@ impl PatternExpander {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
-    fn icu_class(&self, name: &str) -> String {
+    fn icu_class_members(&self, name: &str) -> String {
         let name = match name {
             "upper" | "lower" if self.ignores_case => "alpha",
             "word" | "w" | "W" => "alnum",
@@ -313,12 +313,12 @@ impl PatternExpander {
 
     /// Returns the replacement for an escape such as `\w` outside a bracket expression, so that it also handles the
     /// non-ASCII characters of the searched string.
-    fn escape(&self, letter: char) -> Result<String> {
-        let word = format!("[\\w{}]", self.class("w"));
+    fn expand_escape(&self, letter: char) -> Result<String> {
+        let word = format!("[\\w{}]", self.class_members("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
         Ok(match letter {
-            'd' | 'D' if self.is_icu => format!("[{}]", self.class_escape(letter)),
-            'w' | 's' | 'W' | 'S' => format!("[{}]", self.class_escape(letter)),
+            'd' | 'D' if self.is_icu => format!("[{}]", self.expand_class_escape(letter)),
+            'w' | 's' | 'W' | 'S' => format!("[{}]", self.expand_class_escape(letter)),
             'm' => format!("(?<!{word})(?={word})"),
             'M' => format!("(?<={word})(?!{word})"),
             'y' => format!("(?:(?<!{word})(?={word})|(?<={word})(?!{word}))"),
@@ -333,8 +333,8 @@ impl PatternExpander {
     /// Returns what to write for a class escape such as `\w` inside a bracket expression, so that non-ASCII characters
     /// match correctly. `\W` and `\S` are replaced by explicit lists, because in the rupg library they match every
     /// non-ASCII character.
-    fn class_escape(&self, letter: char) -> String {
-        let members = self.class(letter.encode_utf8(&mut [0; 4]));
+    fn expand_class_escape(&self, letter: char) -> String {
+        let members = self.class_members(letter.encode_utf8(&mut [0; 4]));
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
         match letter {
             'W' => format!(r"{}\u0001-/:-@\[-\^`-`{{-\u007f", others()),
@@ -347,7 +347,7 @@ impl PatternExpander {
 
     /// Extends the bracket expression at the start of `pattern`, such as `[[:alpha:]]`, with the matching non-ASCII
     /// characters of the searched string. Returns the new expression, and the old one's length in bytes.
-    fn bracket(&self, pattern: &str) -> (String, usize) {
+    fn expand_bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
         let (mut written, mut at) = (pattern[..start].to_owned(), start);
         while at < pattern.len() {
@@ -356,14 +356,14 @@ impl PatternExpander {
                 return (written + "]", at + 1);
             }
             if let Some((name, _)) = rest.strip_prefix("[:").and_then(|class| class.split_once(":]")) {
-                written.extend([self.class(name), self.ascii_class(name)]);
+                written.extend([self.class_members(name), self.ascii_class(name)]);
                 at += name.len() + 4;
                 continue;
             }
-            let (first, mut length) = atom(rest, self.has_escapes);
+            let (first, mut length) = first_atom(rest, self.has_escapes);
             let end = rest[length..].strip_prefix('-').filter(|end| !end.starts_with(']'));
-            match (first, end.map(|end| atom(end, self.has_escapes))) {
-                (Atom::Escape(letter), _) => written += &self.class_escape(letter),
+            match (first, end.map(|end| first_atom(end, self.has_escapes))) {
+                (Atom::Escape(letter), _) => written += &self.expand_class_escape(letter),
                 (Atom::Letter(first), Some((Atom::Letter(last), more))) => {
                     length += 1 + more;
                     written.extend([&rest[..length], &self.other_cases(first, last)]);

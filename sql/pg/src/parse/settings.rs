@@ -74,17 +74,17 @@ pub struct Assignment {
 impl Assignment {
     /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first,
     /// and with 22023 for several values of a setting that is no list.
-    pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
+    pub(crate) fn from_node(set: &VariableSetStmt) -> Result<Self> {
         let name = set.name.as_deref().unwrap_or_default();
         let is_list = || NAME_LISTS.iter().chain(&OTHER_LISTS).any(|list| list.eq_ignore_ascii_case(name));
         if set.args.len() > 1 && !is_list() {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument")));
         }
-        Self::of_stored(set)
+        Self::from_stored_node(set)
     }
 
-    /// Like [`Self::of`], but takes several values for any setting, as in a function that release 0.1.0 has stored.
-    pub(crate) fn of_stored(set: &VariableSetStmt) -> Result<Self> {
+    /// Like [`Self::from_node`], but takes several values for any setting, as in a function that release 0.1.0 has stored.
+    pub(crate) fn from_stored_node(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
@@ -103,7 +103,7 @@ impl Assignment {
 
     /// Returns the SET and RESET clauses of a statement that creates or alters a function or a procedure.
     pub fn of_routine(parsed: &ParsedStatement) -> Result<Vec<Self>> {
-        routine_clauses(&parsed.node).into_iter().map(Assignment::of).collect()
+        routine_clauses(&parsed.node).into_iter().map(Assignment::from_node).collect()
     }
 }
 
@@ -145,10 +145,10 @@ impl FromCurrent {
     /// Returns the statement with `TO value` in place of each FROM CURRENT. `values` has one for each of the `names`.
     pub fn with_values(&self, values: &[String]) -> String {
         let (tokens, mut edits) = (Tokens::new(&self.text), Edits::default());
-        let is_clause = |at: &usize| tokens.is(*at, &["from"]) && tokens.is(at + 1, &["current"]);
+        let is_clause = |at: &usize| tokens.is_any_of(*at, &["from"]) && tokens.is_any_of(at + 1, &["current"]);
         for (at, (name, value)) in (0..tokens.all.len()).filter(is_clause).zip(self.names.iter().zip(values)) {
             let is_list = NAME_LISTS.iter().any(|setting_name| setting_name.eq_ignore_ascii_case(name));
-            let items = if is_list { schemas_of(value) } else { vec![value.clone()] };
+            let items = if is_list { split_search_path(value) } else { vec![value.clone()] };
             let literals = Vec::from_iter(items.iter().map(|item| format!("'{}'", item.replace('\'', "''"))));
             edits.replace(tokens.span(at..at + 2), format!("TO {}", literals.join(", ")));
         }
@@ -157,7 +157,7 @@ impl FromCurrent {
 }
 
 /// Splits a value of `search_path` into its schema names, and removes their quotes.
-pub(crate) fn schemas_of(text: &str) -> Vec<String> {
+pub(crate) fn split_search_path(text: &str) -> Vec<String> {
     let mut is_quoted = false;
     let parts = text.split(|sign| {
         is_quoted ^= sign == '"';
@@ -190,7 +190,7 @@ impl SetStatement {
             VariableSetKind::VAR_RESET | VariableSetKind::VAR_RESET_ALL => "RESET",
             _ => return Ok(None),
         };
-        Ok(Some(SetStatement { assignment: Assignment::of(set)?, local: set.is_local, tag }))
+        Ok(Some(SetStatement { assignment: Assignment::from_node(set)?, local: set.is_local, tag }))
     }
 }
 

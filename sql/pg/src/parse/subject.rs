@@ -64,7 +64,7 @@ pub enum Subject {
 
 impl Subject {
     /// Returns the subject of RENAME or COMMENT for this type of object.
-    fn of_object(object_type: ObjectType) -> Self {
+    fn from_object_type(object_type: ObjectType) -> Self {
         match object_type {
             ObjectType::OBJECT_POLICY => Subject::Access,
             ObjectType::OBJECT_DOMCONSTRAINT => Subject::Domain,
@@ -109,8 +109,8 @@ impl ParsedStatement {
             Node::LoadStmt(_) => Subject::Load,
             _ if matches!(self.kind(), Kind::Rows | Kind::Code) => Subject::Rows,
             _ if FromCurrent::of(self).is_some() => Subject::FromCurrent,
-            Node::RenameStmt(rename) => Subject::of_object(rename.renameType),
-            Node::CommentStmt(comment) => Subject::of_object(comment.objtype),
+            Node::RenameStmt(rename) => Subject::from_object_type(rename.renameType),
+            Node::CommentStmt(comment) => Subject::from_object_type(comment.objtype),
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_POLICY => Subject::Access,
             Node::DropStmt(_) | Node::DropTableSpaceStmt(_) | Node::DropUserMappingStmt(_) => Subject::Drop,
             Node::GrantStmt(_) | Node::AlterDefaultPrivilegesStmt(_) => Subject::Access,

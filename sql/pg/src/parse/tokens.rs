@@ -24,14 +24,14 @@ impl<'a> Tokens<'a> {
 
     /// Returns whether token `at` is one of these keywords or symbols. A word after a dot or AS counts as a name, not a
     /// keyword.
-    pub(crate) fn is(&self, at: usize, words: &[&str]) -> bool {
+    pub(crate) fn is_any_of(&self, at: usize, words: &[&str]) -> bool {
         let (word, before) = (self.word(at), self.word(at.wrapping_sub(1)));
         words.iter().any(|candidate| word.eq_ignore_ascii_case(candidate))
             && !(word.starts_with(char::is_alphabetic) && (before == "." || before.eq_ignore_ascii_case("as")))
     }
 
     /// Returns the token at index `at` as an identifier: without its quotes, or in lower case if it is unquoted.
-    pub(crate) fn name(&self, at: usize) -> String {
+    pub(crate) fn identifier(&self, at: usize) -> String {
         let identifier = self.all.get(at).filter(|found| found.kind == token::IDENT).and_then(Token::text);
         identifier.map_or_else(|| self.word(at).to_ascii_lowercase(), str::to_owned)
     }
@@ -43,20 +43,20 @@ impl<'a> Tokens<'a> {
     }
 
     /// The token at the `location` of a parse node.
-    pub(crate) fn at(&self, location: i32) -> Option<usize> {
+    pub(crate) fn token_index(&self, location: i32) -> Option<usize> {
         self.all.binary_search_by_key(&usize::try_from(location).ok()?, |found| found.start).ok()
     }
 
     /// Scans forward from token `start`, skipping nested brackets. Returns the index of the first `;`, unmatched
     /// closing bracket or token in `words`, or the number of tokens if there is none.
-    pub(crate) fn until(&self, start: usize, words: &[&str]) -> usize {
+    pub(crate) fn scan_until(&self, start: usize, words: &[&str]) -> usize {
         let mut depth = 0_usize;
         for at in start..self.all.len() {
             match self.word(at) {
                 "(" | "[" => depth += 1,
                 ")" | "]" | ";" if depth == 0 => return at,
                 ")" | "]" => depth -= 1,
-                _ if depth == 0 && self.is(at, words) => return at,
+                _ if depth == 0 && self.is_any_of(at, words) => return at,
                 _ => {}
             }
         }
@@ -68,12 +68,12 @@ impl<'a> Tokens<'a> {
         const CLAUSES: &str = ", from into where group having window order limit offset fetch for union intersect except \
                                on returning with using loop";
         let clauses = Vec::from_iter(CLAUSES.split(' '));
-        let mut end = self.until(start, &clauses);
+        let mut end = self.scan_until(start, &clauses);
         // `IS DISTINCT FROM`, `WITHIN GROUP` and `WITH TIME ZONE` begin no clause.
-        while self.is(end, &["from", "group"]) && self.is(end - 1, &["distinct", "within"])
-            || self.is(end, &["with"]) && self.is(end + 1, &["time"])
+        while self.is_any_of(end, &["from", "group"]) && self.is_any_of(end - 1, &["distinct", "within"])
+            || self.is_any_of(end, &["with"]) && self.is_any_of(end + 1, &["time"])
         {
-            end = self.until(end + 1, &clauses);
+            end = self.scan_until(end + 1, &clauses);
         }
         end
     }
@@ -98,13 +98,13 @@ impl Edits {
     }
 
     /// Inserts text after token `at`.
-    pub(crate) fn append(&mut self, tokens: &Tokens<'_>, at: usize, text: String) {
+    pub(crate) fn insert_after(&mut self, tokens: &Tokens<'_>, at: usize, text: String) {
         let end = tokens.span(at..at + 1).end;
         self.replace(end..end, text);
     }
 
     /// Adds the edits of a fragment that begins at `offset`.
-    pub(crate) fn include(&mut self, offset: usize, fragment: Edits) {
+    pub(crate) fn add_fragment_edits(&mut self, offset: usize, fragment: Edits) {
         fragment.0.into_iter().for_each(|(range, text)| self.replace(range.start + offset..range.end + offset, text));
     }
 
@@ -119,7 +119,7 @@ impl Edits {
     }
 
     /// Maps the position of an error from the edited text back to the original text.
-    pub(crate) fn locate(&self, error: Error) -> Error {
+    pub(crate) fn map_error_position(&self, error: Error) -> Error {
         let Some(mut position) = error.position() else { return error };
         for (range, replacement) in &self.0 {
             if position < range.start + replacement.len() {

@@ -3,13 +3,13 @@
 use rupg_analyze::{Expr, ExprKind, Query, Relation, Write};
 use rupg_sql::nodes::Node;
 
-use crate::parse::in_lists::children;
+use crate::parse::in_lists::push_children;
 
 /// Calls `see` for every node of a parsed statement.
 pub(crate) fn each_node(node: &mut Node, see: &mut impl FnMut(&mut Node)) {
     see(node);
     let mut inner = Vec::new();
-    children(node, &mut inner);
+    push_children(node, &mut inner);
     inner.into_iter().for_each(|inner| each_node(inner, see));
 }
 

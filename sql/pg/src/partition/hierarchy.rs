@@ -18,11 +18,11 @@ use crate::{
     collation::Collator,
     extensions::{base_type::forms, object_names},
     functions::{
-        collations::{put_into_expression, runtime::is_marker},
+        collations::{apply_to_expression, runtime::is_marker},
         partition_classes::{hashed_pair, key_expressions, user_class},
     },
     oids::{id_of, object_of, oid_of},
-    parse::parsed::{not_yet, parse, qualified},
+    parse::parsed::{not_yet, parse, qualified_name},
     runtime::Runtime,
 };
 
@@ -51,7 +51,7 @@ impl AnalyzerCatalog {
         {
             *column = column_of(without_collate(&expr)).unwrap_or(0);
             let derived =
-                put_into_expression(&mut expr, table.oid, self).ok().and_then(|collation| collation.collation_oid());
+                apply_to_expression(&mut expr, table.oid, self).ok().and_then(|collation| collation.collation_oid());
             *collation = derived.unwrap_or(*collation);
         }
         Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations })
@@ -65,13 +65,13 @@ impl AnalyzerCatalog {
         if computed.is_empty() {
             return Ok(None);
         }
-        self.shown_expression(&node::write_list(&computed)?, oid_of(id), schemas).map(Some)
+        self.deparse_expression(&node::write_list(&computed)?, oid_of(id), schemas).map(Some)
     }
 
     /// Attaches an existing table as a partition, without checks. `bound` is the text that
     /// [`AnalyzerCatalog::become_partition`] returned.
     pub fn attach(&mut self, id: u32, parent: u32, bound: &str) -> Result<()> {
-        let bound = self.bound(oid_of(parent), bound)?;
+        let bound = self.parse_bound(oid_of(parent), bound)?;
         self.catalog_mut().attach_partition(oid_of(id), oid_of(parent), bound)
     }
 
@@ -96,11 +96,11 @@ impl AnalyzerCatalog {
     ) -> Result<String> {
         let name = |oid: u32| {
             let found = self.relation(oid).ok_or_else(|| Error::internal(format!("relation {oid} was not made")))?;
-            Ok::<_, Error>(qualified(found.0, found.1))
+            Ok::<_, Error>(qualified_name(found.0, found.1))
         };
         let text = format!("ALTER TABLE {} ATTACH PARTITION {} {bound}", name(oid_of(parent))?, name(oid_of(id))?);
         self.collations.of_bounds = self.bound_collators(parent)?;
-        let attached = parse(&text)?.iter().try_for_each(|parsed| self.run(parsed, session_snapshot).map(drop));
+        let attached = parse(&text)?.iter().try_for_each(|parsed| self.run_ddl(parsed, session_snapshot).map(drop));
         self.collations.of_bounds.clear();
         attached.and_then(|()| self.partition_bound(id))
     }
@@ -122,13 +122,13 @@ impl AnalyzerCatalog {
         let partition_of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
         let partition_of = partition_of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
         let (session_snapshot, mut bound) = (SessionSnapshot::default(), partition_of.bound.clone());
-        let runtime = Runtime::naming(&session_snapshot, self);
+        let runtime = Runtime::for_analysis(&session_snapshot, self);
         for stored in constants_of(&mut bound) {
             let mut constant = node::read(stored)?;
             if let ExprKind::Const(value) = &mut constant.kind
-                && object_names::occur_in(constant.ty, value)
+                && object_names::value_has_reg_oids(constant.ty, value)
             {
-                *value = object_names::printable(constant.ty, value, &runtime).into_owned();
+                *value = object_names::to_printable(constant.ty, value, &runtime).into_owned();
                 *stored = node::write(&constant)?;
             }
         }
@@ -197,7 +197,7 @@ impl AnalyzerCatalog {
     }
 
     /// Parses a stored bound into the form that the rupg library's catalog uses.
-    fn bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
+    fn parse_bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
         let unknown = || Error::internal(format!("{text} is no bound of a partition"));
         let statement = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
         let bound_spec = attach_bound_spec(&statement.node).ok_or_else(unknown)?;
@@ -207,11 +207,14 @@ impl AnalyzerCatalog {
         // If the key has only built-in types, do not register the catalog's row types on this thread. Doing that for
         // each bound would make loading n partitions take O(n³) time.
         let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
-        let runtime =
-            if is_builtin { Runtime::about(&session_snapshot, 0) } else { Runtime::naming(&session_snapshot, self) };
+        let runtime = if is_builtin {
+            Runtime::for_type_io(&session_snapshot, 0)
+        } else {
+            Runtime::for_analysis(&session_snapshot, self)
+        };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
             let Some(text) = node.as_ref().map(constant_text).transpose()?.flatten() else { return Ok(None) };
-            let value = match object_names::occur_in_type(oid, Some(&**self.catalog())) {
+            let value = match object_names::type_has_reg_oids(oid, Some(&**self.catalog())) {
                 true => forms::input(oid, &text, type_mod, &runtime)?,
                 false => rupg_func::input(oid, &text, type_mod, &runtime)?,
             };

@@ -11,7 +11,7 @@ use crate::{
     AnalyzerCatalog,
     collation::{Collator, key_type},
     compat::partition_keys,
-    eval::default_order,
+    eval::compare_default,
     extensions::base_type,
     functions::{
         collations,
@@ -36,7 +36,7 @@ pub struct PartitionBounds {
     /// The bound of each entry of `partitions`. Collated texts are replaced with their collation keys.
     bounds: Vec<Bound>,
     /// For each key column, the type whose sort order is used to compare its values (see [`order_class`]).
-    classes: Vec<u32>,
+    order_types: Vec<u32>,
     /// The keys use their types' default operator classes, so the bounds follow the default sort order.
     is_comparable: bool,
 }
@@ -46,8 +46,8 @@ enum Bound {
     /// The values of a list partition in ascending order, NULL last.
     List(Vec<Value>),
     Range {
-        lower: Vec<Edge>,
-        upper: Vec<Edge>,
+        lower: Vec<RangeBoundValue>,
+        upper: Vec<RangeBoundValue>,
     },
     Hash {
         modulus: u64,
@@ -57,9 +57,9 @@ enum Bound {
 }
 
 /// One column's value in a range partition's bound: MINVALUE, a constant or MAXVALUE. Missing trailing columns count as
-/// [`Edge::Min`].
+/// [`RangeBoundValue::Min`].
 #[derive(Clone, Debug)]
-enum Edge {
+enum RangeBoundValue {
     Min,
     Value(Value),
     Max,
@@ -78,7 +78,7 @@ pub struct KeyTest {
     pub value: Value,
 }
 
-fn constant(stored: &str) -> Result<Value> {
+fn read_constant(stored: &str) -> Result<Value> {
     node::read(stored)?.as_const().cloned().ok_or_else(|| Error::internal("a partition's bound is no constant"))
 }
 
@@ -88,11 +88,13 @@ impl Bound {
     }
 
     fn read(stored: &PartitionBound, bounds: &PartitionBounds) -> Result<Bound> {
-        let value = |key: usize, stored: &str| constant(stored).map(|value| bounds.collated(key, &value).into_owned());
+        let value = |key: usize, stored: &str| {
+            read_constant(stored).map(|value| bounds.to_bound_form(key, &value).into_owned())
+        };
         let edge = |(key, datum): (usize, &RangeDatum)| match datum {
-            RangeDatum::MinValue => Ok(Edge::Min),
-            RangeDatum::MaxValue => Ok(Edge::Max),
-            RangeDatum::Value(stored) => value(key, stored).map(Edge::Value),
+            RangeDatum::MinValue => Ok(RangeBoundValue::Min),
+            RangeDatum::MaxValue => Ok(RangeBoundValue::Max),
+            RangeDatum::Value(stored) => value(key, stored).map(RangeBoundValue::Value),
         };
         let edges = |all: &[RangeDatum]| all.iter().enumerate().map(edge).collect::<Result<Vec<_>>>();
         Ok(match stored {
@@ -123,9 +125,9 @@ impl PartitionBounds {
         let hash_functions = hash_functions(names.catalog(), key)?;
         let mut collators = Vec::new();
         for expr in &mut keys {
-            base_type::prepare(expr, names.catalog())?;
+            base_type::prepare_expression(expr, names.catalog())?;
             overrides::replace_calls(expr);
-            let collator = collations::put_into_expression(expr, table, names)?.collator();
+            let collator = collations::apply_to_expression(expr, table, names)?.collator();
             let is_hashed = key.strategy == PartStrategy::Hash;
             if is_hashed && collator.is_some_and(|collator| !collator.is_deterministic()) {
                 return Err(not_yet("hash partitioning under a nondeterministic collation"));
@@ -133,7 +135,7 @@ impl PartitionBounds {
             collators.push(collator.filter(|_| !is_hashed && is_collated_class(&key.classes, collators.len())));
         }
         let mut this = PartitionBounds {
-            classes: keys.iter().map(|key| order_class(key.ty)).collect(),
+            order_types: keys.iter().map(|key| order_class(key.ty)).collect(),
             keys,
             collators,
             hash_functions,
@@ -146,11 +148,11 @@ impl PartitionBounds {
             let Some(partition) = &child.partition_of else { continue };
             let mut bound = Bound::read(&partition.bound, &this)?;
             if let Bound::List(values) = &mut bound {
-                values.sort_by(|left, right| this.order(0, left, right));
+                values.sort_by(|left, right| this.compare_values(0, left, right));
             }
             all.push((child.oid, bound));
         }
-        all.sort_by(|(_, left), (_, right)| this.bound_order(left, right));
+        all.sort_by(|(_, left), (_, right)| this.compare_bounds(left, right));
         (this.partitions, this.bounds) = all.into_iter().unzip();
         Ok(Some(this))
     }
@@ -163,20 +165,21 @@ impl PartitionBounds {
 
     /// Returns for each partition whether it can hold a row that passes all tests.
     pub fn matching(&self, tests: &[KeyTest]) -> Vec<bool> {
-        let collated = |test: &KeyTest| KeyTest { value: self.collated(test.key, &test.value).into_owned(), ..*test };
+        let collated =
+            |test: &KeyTest| KeyTest { value: self.to_bound_form(test.key, &test.value).into_owned(), ..*test };
         let has_collator = self.collators.iter().any(Option::is_some);
         let tests = if has_collator { &Vec::from_iter(tests.iter().map(collated))[..] } else { tests };
         match self.bounds.first().filter(|_| self.is_comparable && !tests.is_empty()) {
             Some(Bound::List(_)) => self.matching_lists(tests),
             Some(Bound::Range { .. }) => self.matching_ranges(tests),
-            Some(Bound::Hash { .. }) if let Some(hash) = self.hash(tests) => {
+            Some(Bound::Hash { .. }) if let Some(hash) = self.pruning_hash(tests) => {
                 self.bounds.iter().map(|bound| bound.has_hash(hash)).collect()
             }
             _ => vec![true; self.bounds.len()],
         }
     }
 
-    /// Returns the expressions that compute the argument of [`Self::find`] from a row.
+    /// Returns the expressions that compute the argument of [`Self::find_partition`] from a row.
     pub(super) fn routing_keys(&self) -> impl Iterator<Item = Expr> {
         self.keys.iter().cloned().zip(&self.hash_functions).map(|(key, function)| match function {
             Some(function) => partition_classes::hashed_pair(key, *function),
@@ -186,7 +189,7 @@ impl PartitionBounds {
 
     /// Returns the index of the partition that accepts a row with these [routing keys](Self::routing_keys). Fails with
     /// 42883 if hash partitioning meets a type without a hash function.
-    pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
+    pub(super) fn find_partition(&self, key: &[Value]) -> Result<Option<usize>> {
         let found = match self.bounds.first() {
             Some(Bound::Hash { .. }) => {
                 let types = self.keys.iter().zip(&self.hash_functions);
@@ -195,15 +198,17 @@ impl PartitionBounds {
                 self.bounds.iter().position(|bound| bound.has_hash(hash))
             }
             Some(Bound::List(_)) => {
-                let key = self.collated(0, &key[0]);
-                let has = |all: &[Value]| all.binary_search_by(|value| self.order(0, value, &key)).is_ok();
+                let key = self.to_bound_form(0, &key[0]);
+                let has = |all: &[Value]| all.binary_search_by(|value| self.compare_values(0, value, &key)).is_ok();
                 self.bounds.iter().position(|bound| matches!(bound, Bound::List(all) if has(all)))
             }
             Some(Bound::Range { .. }) if !key.iter().any(Value::is_null) => {
-                let place =
-                    key.iter().enumerate().map(|(at, value)| Edge::Value(self.collated(at, value).into_owned()));
+                let place = key
+                    .iter()
+                    .enumerate()
+                    .map(|(at, value)| RangeBoundValue::Value(self.to_bound_form(at, value).into_owned()));
                 let place = Vec::from_iter(place);
-                let is_reached = |edge: &[Edge]| self.place_order(edge, &place).is_le();
+                let is_reached = |edge: &[RangeBoundValue]| self.compare_range_bounds(edge, &place).is_le();
                 let at = self
                     .bounds
                     .partition_point(|bound| matches!(bound, Bound::Range { upper, .. } if is_reached(upper)));
@@ -216,12 +221,13 @@ impl PartitionBounds {
 
     fn matching_lists(&self, tests: &[KeyTest]) -> Vec<bool> {
         let meets = |value: &Value, test: &KeyTest| {
-            (!value.is_null() || test.value.is_null()) && test.strategy.accepts(self.order(0, value, &test.value))
+            (!value.is_null() || test.value.is_null())
+                && test.strategy.accepts(self.compare_values(0, value, &test.value))
         };
         let has = |bound: &Bound, tests: &[KeyTest]| matches!(bound, Bound::List(all) if all.iter().any(|value| tests.iter().all(|test| meets(value, test))));
         let is_listed = |test: &KeyTest| self.bounds.iter().any(|bound| has(bound, std::slice::from_ref(test)));
         let matches = |bound: &Bound| match bound {
-            Bound::Default => !equality(tests, 0).is_some_and(is_listed),
+            Bound::Default => !equality_test(tests, 0).is_some_and(is_listed),
             list => has(list, tests),
         };
         self.bounds.iter().map(matches).collect()
@@ -231,16 +237,19 @@ impl PartitionBounds {
         if tests.iter().any(|test| test.value.is_null() && test.strategy == Strategy::Equal) {
             return self.bounds.iter().map(|bound| matches!(bound, Bound::Default)).collect();
         }
-        let fixed = (0..self.keys.len()).map_while(|key| Some(Edge::Value(equality(tests, key)?.value.clone())));
+        let fixed = (0..self.keys.len())
+            .map_while(|key| Some(RangeBoundValue::Value(equality_test(tests, key)?.value.clone())));
         let fixed = Vec::from_iter(fixed);
-        let [mut low, mut high] = [Edge::Min, Edge::Max].map(|edge| [&fixed[..], &[edge]].concat());
+        let [mut low, mut high] =
+            [RangeBoundValue::Min, RangeBoundValue::Max].map(|edge| [&fixed[..], &[edge]].concat());
         for test in tests.iter().filter(|test| test.key == fixed.len() && test.strategy != Strategy::NotEqual) {
             let is_lower = test.strategy.is_lower_bound();
-            let rest = if is_lower == test.strategy.is_inclusive() { Edge::Min } else { Edge::Max };
-            let place = [&fixed[..], &[Edge::Value(test.value.clone()), rest]].concat();
-            if is_lower && self.place_order(&place, &low).is_gt() {
+            let rest =
+                if is_lower == test.strategy.is_inclusive() { RangeBoundValue::Min } else { RangeBoundValue::Max };
+            let place = [&fixed[..], &[RangeBoundValue::Value(test.value.clone()), rest]].concat();
+            if is_lower && self.compare_range_bounds(&place, &low).is_gt() {
                 low = place;
-            } else if !is_lower && self.place_order(&place, &high).is_lt() {
+            } else if !is_lower && self.compare_range_bounds(&place, &high).is_lt() {
                 high = place;
             }
         }
@@ -251,11 +260,12 @@ impl PartitionBounds {
         for bound in &self.bounds {
             let Bound::Range { lower, upper } = bound else {
                 let may_be_null = (0..self.keys.len()).any(|key| tests.iter().all(|test| test.key != key));
-                matches.push(may_be_null || self.place_order(covered, &high).is_lt());
+                matches.push(may_be_null || self.compare_range_bounds(covered, &high).is_lt());
                 continue;
             };
-            let overlaps = self.place_order(&low, upper).is_lt() && self.place_order(lower, &high).is_lt();
-            if overlaps && self.place_order(lower, covered).is_le() {
+            let overlaps =
+                self.compare_range_bounds(&low, upper).is_lt() && self.compare_range_bounds(lower, &high).is_lt();
+            if overlaps && self.compare_range_bounds(lower, covered).is_le() {
                 covered = upper;
             }
             matches.push(overlaps);
@@ -265,9 +275,9 @@ impl PartitionBounds {
 
     /// For hash partition pruning: if `tests` has a condition `key = value` for every key column, returns the hash of
     /// those values. Equal numbers have the same hash even if their types differ, such as `int4` and `int8`.
-    fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
+    fn pruning_hash(&self, tests: &[KeyTest]) -> Option<u64> {
         let typed = |(key, class): (usize, &u32)| {
-            let value = equality(tests, key)?.value.clone();
+            let value = equality_test(tests, key)?.value.clone();
             let type_oid = match value {
                 Value::Int2(_) => oid::INT2,
                 Value::Int4(_) => oid::INT4,
@@ -276,44 +286,52 @@ impl PartitionBounds {
             };
             Some((type_oid, value))
         };
-        partition_keys::hash(self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
+        partition_keys::hash(self.order_types.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
     }
 
     /// Returns a value of a key column in the form that the bounds have.
-    fn collated<'v>(&self, key: usize, value: &'v Value) -> Cow<'v, Value> {
+    fn to_bound_form<'v>(&self, key: usize, value: &'v Value) -> Cow<'v, Value> {
         match self.collators.get(key) {
             Some(Some(collator)) => {
-                Cow::Owned(collator.keyed(value, collations::runtime::text_form(self.classes[key])))
+                Cow::Owned(collator.to_sort_key_value(value, collations::runtime::text_form(self.order_types[key])))
             }
             _ => Cow::Borrowed(value),
         }
     }
 
     /// Compares two values of a key column, in the form that the bounds have. NULL sorts last.
-    fn order(&self, key: usize, left: &Value, right: &Value) -> Ordering {
+    fn compare_values(&self, key: usize, left: &Value, right: &Value) -> Ordering {
         if left.is_null() || right.is_null() {
             return left.is_null().cmp(&right.is_null());
         }
-        let class = if self.collators[key].is_some() { key_type(self.classes[key]) } else { self.classes[key] };
-        default_order(class, left, right).unwrap_or(Ordering::Equal)
+        let class = if self.collators[key].is_some() { key_type(self.order_types[key]) } else { self.order_types[key] };
+        compare_default(class, left, right).unwrap_or(Ordering::Equal)
     }
 
-    fn place_order(&self, left: &[Edge], right: &[Edge]) -> Ordering {
-        let decide = |key: usize| match (left.get(key).unwrap_or(&Edge::Min), right.get(key).unwrap_or(&Edge::Min)) {
-            (Edge::Value(left), Edge::Value(right)) => Some(self.order(key, left, right)).filter(|order| order.is_ne()),
-            (Edge::Min, Edge::Min) | (Edge::Max, Edge::Max) => Some(Ordering::Equal),
-            (Edge::Min, _) | (_, Edge::Max) => Some(Ordering::Less),
+    fn compare_range_bounds(&self, left: &[RangeBoundValue], right: &[RangeBoundValue]) -> Ordering {
+        let decide = |key: usize| match (
+            left.get(key).unwrap_or(&RangeBoundValue::Min),
+            right.get(key).unwrap_or(&RangeBoundValue::Min),
+        ) {
+            (RangeBoundValue::Value(left), RangeBoundValue::Value(right)) => {
+                Some(self.compare_values(key, left, right)).filter(|order| order.is_ne())
+            }
+            (RangeBoundValue::Min, RangeBoundValue::Min) | (RangeBoundValue::Max, RangeBoundValue::Max) => {
+                Some(Ordering::Equal)
+            }
+            (RangeBoundValue::Min, _) | (_, RangeBoundValue::Max) => Some(Ordering::Less),
             _ => Some(Ordering::Greater),
         };
         (0..=self.keys.len()).find_map(decide).unwrap_or(Ordering::Equal)
     }
 
-    fn bound_order(&self, left: &Bound, right: &Bound) -> Ordering {
+    fn compare_bounds(&self, left: &Bound, right: &Bound) -> Ordering {
         match (left, right) {
-            (Bound::List(left), Bound::List(right)) => {
-                left.first().zip(right.first()).map_or(Ordering::Equal, |(left, right)| self.order(0, left, right))
-            }
-            (Bound::Range { lower, .. }, Bound::Range { lower: other, .. }) => self.place_order(lower, other),
+            (Bound::List(left), Bound::List(right)) => left
+                .first()
+                .zip(right.first())
+                .map_or(Ordering::Equal, |(left, right)| self.compare_values(0, left, right)),
+            (Bound::Range { lower, .. }, Bound::Range { lower: other, .. }) => self.compare_range_bounds(lower, other),
             (Bound::Hash { modulus, remainder }, Bound::Hash { modulus: other, remainder: rest }) => {
                 (modulus, remainder).cmp(&(other, rest))
             }
@@ -341,6 +359,6 @@ fn is_collated_class(classes: &[u32], at: usize) -> bool {
     !all.any(|class| Some(&class.oid) == classes.get(at) && class.name.ends_with("_pattern_ops"))
 }
 
-fn equality(tests: &[KeyTest], key: usize) -> Option<&KeyTest> {
+fn equality_test(tests: &[KeyTest], key: usize) -> Option<&KeyTest> {
     tests.iter().find(|test| test.key == key && test.strategy == Strategy::Equal)
 }

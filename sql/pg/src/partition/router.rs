@@ -12,7 +12,7 @@ use super::partition_bounds::PartitionBounds;
 use crate::{
     AnalyzerCatalog, Runtime,
     eval::{self, ColumnId, RowEnvironment, Scalar},
-    parse::collate::Parentheses,
+    parse::collate::ParenthesesMode,
 };
 
 /// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
@@ -22,18 +22,18 @@ const MAX_SHOWN_BYTES: usize = 64;
 #[derive(Default)]
 pub struct PartitionRouter {
     /// The cached routing data, by the oid of the partitioned table.
-    levels: BTreeMap<u32, Level>,
+    levels: BTreeMap<u32, PartitionDispatch>,
 }
 
 /// A partitioned table with its direct partitions.
-struct Level {
+struct PartitionDispatch {
     bounds: PartitionBounds,
     /// The [routing keys](PartitionBounds::routing_keys), evaluated over a row in the table's column order.
     keys: Vec<Scalar>,
 }
 
 /// Compiles an expression of a partition key, for a row in the column order of its table.
-fn over_row(mut key: Expr) -> Scalar {
+fn compile_key(mut key: Expr) -> Scalar {
     key.each_mut(0, &mut |part, _| {
         if let ExprKind::Var(var) = &part.kind {
             let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);
@@ -44,19 +44,19 @@ fn over_row(mut key: Expr) -> Scalar {
     Scalar::new(key)
 }
 
-impl Level {
+impl PartitionDispatch {
     fn new(table: u32, names: &AnalyzerCatalog) -> Result<Self> {
         let bounds =
             PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
-        Ok(Level { keys: bounds.routing_keys().map(over_row).collect(), bounds })
+        Ok(PartitionDispatch { keys: bounds.routing_keys().map(compile_key).collect(), bounds })
     }
 
-    fn key(&self, row: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+    fn eval_key(&self, row: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         self.keys.iter().map(|key| key.eval(&mut RowEnvironment::new(row, &[], runtime))).collect()
     }
 
-    fn partition(&self, key: &[Value]) -> Result<Option<u32>> {
-        Ok(self.bounds.find(key)?.map(|at| self.bounds.partitions[at]))
+    fn find_partition(&self, key: &[Value]) -> Result<Option<u32>> {
+        Ok(self.bounds.find_partition(key)?.map(|at| self.bounds.partitions[at]))
     }
 }
 
@@ -68,24 +68,24 @@ impl PartitionRouter {
         let mut table = relation(table, runtime)?;
         self.check_ancestors(table, &row, runtime)?;
         while table.partition_key.is_some() {
-            let level = self.level(table.oid, runtime)?;
-            let key = level.key(&row, runtime)?;
-            let Some(partition) = level.partition(&key)? else {
+            let level = self.dispatch_for(table.oid, runtime)?;
+            let key = level.eval_key(&row, runtime)?;
+            let Some(partition) = level.find_partition(&key)? else {
                 let mut printable = table.clone();
                 if let Some(exprs) = printable.partition_key.as_mut().and_then(|key| key.exprs.as_mut()) {
-                    *exprs = crate::compat::operator_lists::printable(exprs)?;
+                    *exprs = crate::compat::operator_lists::to_printable(exprs)?;
                 }
                 let columns = rupg_func::partition_key_columns(&printable, runtime)?;
-                let columns = runtime.shared_names()?.with_collate_clauses(&columns, Parentheses::None, &[]);
-                let value = |key: &Expr| over_row(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
+                let columns = runtime.shared_catalog()?.with_collate_clauses(&columns, ParenthesesMode::None, &[]);
+                let value = |key: &Expr| compile_key(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
                 let key = level.bounds.keys.iter().map(value).collect::<Result<Vec<_>>>()?;
                 let values = format_key_values(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
                 let message = format!("no partition of relation \"{}\" found for row", table.name);
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");
-                return Err(violation(table, message, detail, runtime));
+                return Err(check_violation_error(table, message, detail, runtime));
             };
             let partition = relation(partition, runtime)?;
-            (table, row) = (partition, convert(row, table, partition));
+            (table, row) = (partition, reorder_columns(row, table, partition));
         }
         Ok((table.oid, row))
     }
@@ -95,32 +95,39 @@ impl PartitionRouter {
     fn check_ancestors(&mut self, table: &Relation, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut child = table;
         while let Some(partition) = &child.partition_of {
-            let (parent, level) = (relation(partition.parent, runtime)?, self.level(partition.parent, runtime)?);
-            if level.partition(&level.key(&convert(row.to_vec(), table, parent), runtime)?)? != Some(child.oid) {
+            let (parent, level) = (relation(partition.parent, runtime)?, self.dispatch_for(partition.parent, runtime)?);
+            if level.find_partition(&level.eval_key(&reorder_columns(row.to_vec(), table, parent), runtime)?)?
+                != Some(child.oid)
+            {
                 let values = format_key_values(table.columns.iter().map(|column| column.ty), row, runtime)?;
                 let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
-                return Err(violation(table, message, format!("Failing row contains ({values})."), runtime));
+                return Err(check_violation_error(
+                    table,
+                    message,
+                    format!("Failing row contains ({values})."),
+                    runtime,
+                ));
             }
             child = parent;
         }
         Ok(())
     }
 
-    fn level(&mut self, table: u32, runtime: &Runtime<'_>) -> Result<&Level> {
+    fn dispatch_for(&mut self, table: u32, runtime: &Runtime<'_>) -> Result<&PartitionDispatch> {
         Ok(match self.levels.entry(table) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(slot) => slot.insert(Level::new(table, runtime.shared_names()?)?),
+            Entry::Vacant(slot) => slot.insert(PartitionDispatch::new(table, runtime.shared_catalog()?)?),
         })
     }
 }
 
 fn relation<'a>(oid: u32, runtime: &'a Runtime<'_>) -> Result<&'a Relation> {
-    let found = runtime.shared_names()?.catalog().relation(oid);
+    let found = runtime.shared_catalog()?.catalog().relation(oid);
     found.ok_or_else(|| Error::internal(format!("cache lookup failed for relation {oid}")))
 }
 
 /// Reorders a row's columns for another table of the same partition tree.
-fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
+fn reorder_columns(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
     if from.columns.iter().map(|column| &column.name).eq(to.columns.iter().map(|column| &column.name)) {
         return row;
     }
@@ -142,6 +149,6 @@ fn format_key_values(types: impl Iterator<Item = u32>, values: &[Value], runtime
     Ok(texts.join(", "))
 }
 
-fn violation(table: &Relation, message: String, detail: String, runtime: &Runtime<'_>) -> Error {
+fn check_violation_error(table: &Relation, message: String, detail: String, runtime: &Runtime<'_>) -> Error {
     rupg_func::with_table(Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail), table.oid, runtime)
 }

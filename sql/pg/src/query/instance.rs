@@ -10,12 +10,12 @@ impl Statement {
     /// Returns whether this statement, with `values` substituted for its first parameters, equals `other`. Source
     /// positions are compared too, so corresponding tokens must start at the same offsets in both SQL texts.
     pub fn is_instance(&self, values: &[Value], other: &Statement) -> bool {
-        with_values(self.query().clone(), values) == with_values(other.query().clone(), &[])
+        with_parameter_values(self.query().clone(), values) == with_parameter_values(other.query().clone(), &[])
     }
 }
 
 /// Substitutes constants for a query's parameters, and clears the fields that do not affect its plan.
-fn with_values(mut query: Query, values: &[Value]) -> Query {
+fn with_parameter_values(mut query: Query, values: &[Value]) -> Query {
     visit_mut(&mut query, &mut |query| {
         (query.params, query.shown) = (Vec::new(), None);
         query.write.iter_mut().for_each(|write| write.recheck = None);

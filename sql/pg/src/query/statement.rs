@@ -24,7 +24,7 @@ pub struct Statement {
     pub(crate) query: Query,
     pub(crate) names: Arc<AnalyzerCatalog>,
     /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
-    pub(crate) refusal: Option<Error>,
+    pub(crate) privilege_error: Option<Error>,
     /// For each target, its collation and whether it has conflicting ones. Empty if all follow their types.
     pub(crate) collations: Vec<(Option<crate::collation::Collation>, bool)>,
     /// The index condition of ON CONFLICT, if its parameters choose among partial indexes.
@@ -91,7 +91,7 @@ impl Statement {
 
     /// Fails with 42501 if the user for whom the statement was analysed lacks a privilege to run it.
     pub fn check_privileges(&self) -> Result<()> {
-        self.refusal.clone().map_or(Ok(()), Err)
+        self.privilege_error.clone().map_or(Ok(()), Err)
     }
 
     /// Returns the statement's analysed query tree.
@@ -202,7 +202,8 @@ impl Statement {
     /// Returns PostgreSQL's command name if the statement writes or locks rows.
     pub fn writing_command(&self) -> Option<&'static str> {
         use rupg_sql::nodes::LockClauseStrength as Lock;
-        let lock = self.query.row_marks.first().map(|mark| crate::compat::wait_policy::split(mark.strength).0);
+        let lock =
+            self.query.row_marks.first().map(|mark| crate::compat::wait_policy::unpack_row_mark(mark.strength).0);
         Some(match (self.query.write.as_ref().map(|write| write.kind), lock) {
             (Some(WriteKind::Insert), _) => "INSERT",
             (Some(WriteKind::Update), _) => "UPDATE",

@@ -36,8 +36,8 @@ fn schema_of(namespace: u32) -> &'static str {
 }
 
 /// Converts the internal oid that analysed statements use for a system table to the `pg_class.oid` that clients see.
-pub(crate) fn shown_oid(oid: u32) -> u32 {
-    let place = oids::system_place(oid).unwrap_or(0);
+pub(crate) fn client_oid(oid: u32) -> u32 {
+    let place = oids::system_relation_index(oid).unwrap_or(0);
     match place.checked_sub(OWN) {
         Some(at) => relations::all().get(at as usize).map_or(0, |relation| relation.oid),
         None if place < FIRST_NORMAL_OID => place,
@@ -47,11 +47,11 @@ pub(crate) fn shown_oid(oid: u32) -> u32 {
 
 /// Rewrites references to `tableoid` of system tables, so that they return PostgreSQL's oid for the table. They would
 /// otherwise return the internal oid that FlareDB uses in analysed statements.
-pub(crate) fn settle_table_oids(query: &mut Query) {
-    each_query(query, &mut table_oids);
+pub(crate) fn rewrite_table_oids(query: &mut Query) {
+    each_query(query, &mut rewrite_own_table_oids);
 }
 
-fn table_oids(query: &mut Query) {
+fn rewrite_own_table_oids(query: &mut Query) {
     let oids: Vec<u32> = query.relations.iter().map(|relation| relation.oid).collect();
     if oids.iter().any(|oid| is_system(*oid)) {
         query.each_expr_mut(0, &mut |expr, depth| {
@@ -63,7 +63,7 @@ fn table_oids(query: &mut Query) {
                     // Replace `tableoid` with `oidsmaller(tableoid, <PostgreSQL's oid>)`. This always yields
                     // PostgreSQL's oid, because FlareDB's internal oid is greater. A plain constant would be wrong:
                     // `tableoid` must be NULL in the unmatched rows of an outer join.
-                    let constant = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
+                    let constant = Expr { kind: ExprKind::Const(Value::Oid(client_oid(*oid))), ..expr.clone() };
                     let (oid, args) = (OID_SMALLER, vec![expr.clone(), constant]);
                     expr.kind =
                         ExprKind::Func(Func { oid, args, form: FuncForm::Call, variadic: false, retset: false });
@@ -75,13 +75,13 @@ fn table_oids(query: &mut Query) {
     }
     for relation in &mut query.relations {
         if let Some(inner) = &mut relation.subquery {
-            settle_table_oids(inner);
+            rewrite_table_oids(inner);
         }
     }
     for expr in query.exprs_mut() {
         expr.each_mut(0, &mut |expr, depth| {
             if let (ExprKind::SubLink(inner), 0) = (&mut expr.kind, depth) {
-                settle_table_oids(&mut inner.query);
+                rewrite_table_oids(&mut inner.query);
             }
             false
         });
@@ -99,7 +99,7 @@ const AS_QUERIES: [(&str, &str); 3] = [
     ),
 ];
 
-fn query_for_function(node: &mut Node) {
+fn replace_function_with_query(node: &mut Node) {
     if let Node::RangeFunction(from) = node
         && let [Some(Node::List(call))] = &from.functions[..]
         && let Some(Some(Node::FuncCall(call))) = call.first()
@@ -116,7 +116,7 @@ fn query_for_function(node: &mut Node) {
 /// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 15 definitions instead
 /// of the rupg library's newer ones. Returns the catalog `names` with those definitions added. `path` is the search
 /// path, which has `pg_catalog` only if a schema other than the temporary one precedes it.
-pub(crate) fn put_into_text(
+pub(crate) fn redirect_system_relations(
     node: &mut Node,
     names: Arc<AnalyzerCatalog>,
     path: &[String],
@@ -143,12 +143,13 @@ pub(crate) fn put_into_text(
     if names_toast {
         return Err(crate::parse::parsed::not_yet("a statement on a TOAST table"));
     }
-    each_node(node, &mut query_for_function);
+    each_node(node, &mut replace_function_with_query);
     let (mut found, mut aliases, mut whole_rows) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     each_node(node, &mut |node| match node {
         Node::RangeVar(relation) => {
             let (schema, Some(name)) = (relation.schemaname.as_deref(), relation.relname.as_deref()) else { return };
-            let at = relations::place_inside(schema, name).filter(|_| schema.is_some() || !queries.contains(name));
+            let at =
+                relations::index_of_rupg_table(schema, name).filter(|_| schema.is_some() || !queries.contains(name));
             let Some(at) = at else { return };
             match hiding(name).filter(|_| schema.is_none()) {
                 Some(found_schema) => relation.schemaname = Some(found_schema.as_str().into()),
@@ -166,7 +167,7 @@ pub(crate) fn put_into_text(
             }
             // A column reference that is qualified with the schema.
             if let [Some(Node::String(schema)), Some(Node::String(relation)), _, ..] = &mut column.fields[..]
-                && relations::place_inside(Some(schema), relation).is_some()
+                && relations::index_of_rupg_table(Some(schema), relation).is_some()
             {
                 *schema = relations::INSIDE.into();
             }
@@ -177,17 +178,17 @@ pub(crate) fn put_into_text(
         return Ok(names);
     }
     let mut names = Arc::unwrap_or_clone(names);
-    found.into_iter().try_for_each(|at| names.add_own(at))?;
+    found.into_iter().try_for_each(|at| names.add_pg15_relation(at))?;
     // Listing the types again takes time, so it is done only if the statement may need a system table's row type.
     if !aliases.is_disjoint(&whole_rows) {
-        names.forget_types();
+        names.invalidate_type_list();
     }
     Ok(Arc::new(names))
 }
 
 /// Replaces the rupg library's built-in catalog tables in a query with ordinary tables whose rows the executor
 /// supplies. Returns `names` extended with those tables.
-pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
+pub(crate) fn replace_catalog_tables(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
     let mut found: Vec<(u32, Vec<Column>)> = Vec::new();
     each_relation(query, &mut |relation| {
         let plain = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
@@ -196,7 +197,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
                 let column = |column: &rupg_analyze::Column| Column::new(column.name.as_str(), column.ty, -1, 0);
                 found.push((relation.oid, relation.columns.iter().map(column).collect()));
             }
-            relation.oid = oids::system(relation.oid);
+            relation.oid = oids::system_relation_oid(relation.oid);
         }
     });
     if found.is_empty() {
@@ -205,7 +206,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<
     let mut names = AnalyzerCatalog::clone(names);
     for (oid, columns) in found {
         let Some(row) = builtin::named(Named::Class).iter().find(|row| row.oid == oid) else { continue };
-        names.add_system(oids::system(oid), APART, schema_of(row.namespace), row.name, columns)?;
+        names.add_system_table(oids::system_relation_oid(oid), APART, schema_of(row.namespace), row.name, columns)?;
     }
     Ok(Arc::new(names))
 }
@@ -221,15 +222,15 @@ fn column((name, oid): &(&str, u32)) -> Column {
 impl AnalyzerCatalog {
     /// Adds one of FlareDB's own system views to this catalog. The analyser sees it as a table with these columns.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
-        let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
-        self.add_system(oid, schema, schema, name, columns.iter().map(column).collect())
+        let oid = oids::system_relation_oid(FIRST_NORMAL_OID + self.system_relation_count());
+        self.add_system_table(oid, schema, schema, name, columns.iter().map(column).collect())
     }
 
     /// Adds the schema of FlareDB's own views and functions, unless a schema with that name exists.
     pub fn add_own_schema(&mut self, name: &str) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::FLAREDB);
-        self.system_schema(name)?;
+        self.ensure_system_schema(name)?;
         self.catalog_mut().set_next_oid(others);
         Ok(())
     }
@@ -237,30 +238,32 @@ impl AnalyzerCatalog {
     /// Adds the PostgreSQL 15 definition of a system table or view to this catalog. For a view, the relations that it
     /// reads are added too. Does nothing for an unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
-        relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
+        relations::index_of(schema, name).map_or(Ok(()), |place| self.add_pg15_relation(place))
     }
 
-    fn system_views(&self) -> u32 {
-        let first = oids::system(FIRST_NORMAL_OID);
+    fn system_relation_count(&self) -> u32 {
+        let first = oids::system_relation_oid(FIRST_NORMAL_OID);
         self.catalog().relations().filter(|relation| relation.oid >= first).count() as u32
     }
 
     /// Adds the PostgreSQL 15 system relation at this position in `relations::all`.
-    pub(crate) fn add_own(&mut self, place: usize) -> Result<()> {
+    pub(crate) fn add_pg15_relation(&mut self, place: usize) -> Result<()> {
         let SystemRelation { schema, name, columns, .. } = &relations::all()[place];
-        let oid = oids::system(OWN + place as u32);
+        let oid = oids::system_relation_oid(OWN + place as u32);
         if self.catalog().relation(oid).is_some() {
             return Ok(());
         }
         let columns = columns.iter().map(column).collect();
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
-        let Some(view) = views::at(place) else { return self.add_system(oid, inside, schema, name, columns) };
-        view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
+        let Some(view) = views::view_at(place) else {
+            return self.add_system_table(oid, inside, schema, name, columns);
+        };
+        view.names.iter().try_for_each(|needed| self.add_pg15_relation(*needed))?;
         // The view's search path. It finds the PostgreSQL 15 definition of a system relation before the rupg library's
         // newer one.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
-        let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
-        let namespace = self.system_schema(inside)?;
+        let path: Vec<u32> = path.iter().map(|schema| self.ensure_system_schema(schema)).collect::<Result<_>>()?;
+        let namespace = self.ensure_system_schema(inside)?;
         let others = self.catalog().next_oid();
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid);
@@ -271,7 +274,7 @@ impl AnalyzerCatalog {
     }
 
     /// Returns `pg_namespace.oid` of a system schema, creating the schema if necessary.
-    fn system_schema(&mut self, name: &str) -> Result<u32> {
+    fn ensure_system_schema(&mut self, name: &str) -> Result<u32> {
         match self.catalog().schema_by_name(name) {
             _ if name == relations::PG_CATALOG => Ok(PG_CATALOG),
             Some(schema) => Ok(schema.oid),
@@ -279,14 +282,21 @@ impl AnalyzerCatalog {
         }
     }
 
-    fn add_system(&mut self, oid: u32, inside: &str, schema: &str, name: &str, columns: Vec<Column>) -> Result<()> {
-        let namespace = self.system_schema(inside)?;
+    fn add_system_table(
+        &mut self,
+        oid: u32,
+        inside: &str,
+        schema: &str,
+        name: &str,
+        columns: Vec<Column>,
+    ) -> Result<()> {
+        let namespace = self.ensure_system_schema(inside)?;
         let others = self.catalog().next_oid();
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid);
         catalog.create_table(NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns })?;
         catalog.set_next_oid(others);
-        self.call(oid, schema, name);
+        self.set_relation_name(oid, schema, name);
         Ok(())
     }
 }

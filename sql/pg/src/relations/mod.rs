@@ -59,10 +59,10 @@ pub const TOAST_TABLES: [(u32, u32); 40] = [
 
 static RELATIONS: LazyLock<Vec<SystemRelation>> = LazyLock::new(|| {
     let lines = include_str!("relations.txt").lines().filter(|line| !line.starts_with('#'));
-    lines.filter_map(read).collect()
+    lines.filter_map(parse_line).collect()
 });
 
-fn read(line: &'static str) -> Option<SystemRelation> {
+fn parse_line(line: &'static str) -> Option<SystemRelation> {
     let (head, columns) = line.split_once(": ")?;
     let (name, oid) = head.split_once(' ')?;
     let (is_view, oid) = oid.strip_prefix("view ").map_or((false, oid), |oid| (true, oid));
@@ -81,13 +81,13 @@ pub fn all() -> &'static [SystemRelation] {
 }
 
 /// Returns the position of a system relation in `all()`.
-pub(crate) fn place(schema: &str, name: &str) -> Option<usize> {
+pub(crate) fn index_of(schema: &str, name: &str) -> Option<usize> {
     RELATIONS.iter().position(|relation| relation.name == name && relation.schema == schema)
 }
 
 /// Looks up a system relation by schema and name.
 pub fn named(schema: &str, name: &str) -> Option<&'static SystemRelation> {
-    place(schema, name).map(|at| &RELATIONS[at])
+    index_of(schema, name).map(|at| &RELATIONS[at])
 }
 
 /// Returns true if the rupg library's built-in catalog has a table with this name.
@@ -101,9 +101,9 @@ pub(crate) const INSIDE: &str = "pg_catalog 15";
 
 /// If both FlareDB and the rupg library define a `pg_catalog` table with this name, returns the position of FlareDB's
 /// definition in `all()`. References to such a table must be redirected to that definition.
-pub(crate) fn place_inside(schema: Option<&str>, name: &str) -> Option<usize> {
+pub(crate) fn index_of_rupg_table(schema: Option<&str>, name: &str) -> Option<usize> {
     let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
-    place(PG_CATALOG, name).filter(|_| is_there)
+    index_of(PG_CATALOG, name).filter(|_| is_there)
 }
 
 #[cfg(test)]

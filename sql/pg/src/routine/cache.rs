@@ -1,6 +1,6 @@
 //! A session's cache of the catalogs that function bodies are analysed with, and of the statements of SQL functions.
 //!
-//! Each session has its own thread, so the cache is thread-local. It has one entry ([`Routines`]) for each recent
+//! Each session has its own thread, so the cache is thread-local. It has one entry ([`RoutineCache`]) for each recent
 //! statement that called functions. Statements with the same `AnalyzerCatalog` share an entry.
 
 use std::{
@@ -27,15 +27,15 @@ use crate::{
     tree,
 };
 
-/// The maximum number of `Routines` per session. Each caches the compiled functions that one statement calls.
+/// The maximum number of `RoutineCache` per session. Each caches the compiled functions that one statement calls.
 const MAX_ROUTINES: usize = 64;
-/// The maximum number of `CatalogView`s in one `Routines` cache. There is one per combination of catalog version, user
+/// The maximum number of `CatalogView`s in one `RoutineCache` cache. There is one per combination of catalog version, user
 /// and search path, so functions with SECURITY DEFINER or SET clauses need several.
 const MAX_VIEWS: usize = 6;
 
 thread_local! {
     /// The caches of compiled functions for this thread's recent statements, most recently used first.
-    static RECENT: RefCell<Vec<Rc<Routines>>> = const { RefCell::new(Vec::new()) };
+    static RECENT: RefCell<Vec<Rc<RoutineCache>>> = const { RefCell::new(Vec::new()) };
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -48,18 +48,18 @@ pub fn clear_function_cache() {
 
 /// A cache of the user-defined functions that a statement calls, directly or indirectly. Statements with the same
 /// `AnalyzerCatalog` share one such cache.
-pub(super) struct Routines {
+pub(super) struct RoutineCache {
     callers_names: Arc<AnalyzerCatalog>,
     /// Extra SQL texts whose objects must be loaded into the analyser's catalog: the code of DO blocks, and the names
     /// used by EXECUTE. Objects mentioned in function bodies are always loaded.
-    texts: RefCell<BTreeSet<String>>,
+    extra_texts: RefCell<BTreeSet<String>>,
     /// The cached statements for each combination of catalog version, user and search path, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
 }
 
 /// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
 pub(super) struct CatalogView {
-    viewer: CatalogViewKey,
+    key: CatalogViewKey,
     pub names: Arc<AnalyzerCatalog>,
     /// A number that identifies this `CatalogView` within the thread.
     pub generation: u64,
@@ -99,11 +99,11 @@ pub(super) struct PreparedStatement {
 
 impl PreparedStatement {
     pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
-        PreparedStatement::of_kind(statement, false, runtime)
+        PreparedStatement::prepare(statement, false, runtime)
     }
 
     /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE.
-    pub(super) fn of_kind(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+    pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
         let expressions =
@@ -119,7 +119,7 @@ impl PreparedStatement {
 }
 
 /// Moves the first matching entry to the front, and returns it.
-fn promote<T>(entries: &mut [Rc<T>], fits: impl Fn(&T) -> bool) -> Option<Rc<T>> {
+fn move_to_front<T>(entries: &mut [Rc<T>], fits: impl Fn(&T) -> bool) -> Option<Rc<T>> {
     let at = entries.iter().position(|entry| fits(entry))?;
     entries[..=at].rotate_right(1);
     entries.first().cloned()
@@ -130,17 +130,17 @@ fn push_front<T>(entries: &mut Vec<Rc<T>>, entry: &Rc<T>, capacity: usize) {
     entries.insert(0, Rc::clone(entry));
 }
 
-impl Routines {
+impl RoutineCache {
     /// Returns the function cache for the calling statement. Without a session it lasts only as long as `caller`.
-    pub(super) fn of(caller: &Runtime<'_>) -> Result<Rc<Self>> {
-        let names = caller.shared_names()?;
-        let routines = caller.routines.get_or_init(|| -> Rc<dyn Any> {
+    pub(super) fn for_caller(caller: &Runtime<'_>) -> Result<Rc<Self>> {
+        let names = caller.shared_catalog()?;
+        let routines = caller.routine_cache.get_or_init(|| -> Rc<dyn Any> {
             if caller.host().statements().is_none() {
-                return Routines::new(names);
+                return RoutineCache::new(names);
             }
             RECENT.with_borrow_mut(|recent| {
-                promote(recent, |cached| cached.serve(names)).unwrap_or_else(|| {
-                    let routines = Routines::new(names);
+                move_to_front(recent, |cached| cached.serves_catalog(names)).unwrap_or_else(|| {
+                    let routines = RoutineCache::new(names);
                     push_front(recent, &routines, MAX_ROUTINES);
                     routines
                 })
@@ -151,20 +151,20 @@ impl Routines {
 
     fn new(names: &Arc<AnalyzerCatalog>) -> Rc<Self> {
         let callers_names = Arc::clone(names);
-        Rc::new(Routines { callers_names, texts: RefCell::default(), views: RefCell::default() })
+        Rc::new(RoutineCache { callers_names, extra_texts: RefCell::default(), views: RefCell::default() })
     }
 
     /// Returns true if this cache serves statements that were analysed with the catalog `names`. Those are the
     /// statement that created the cache, and the statements in the bodies of the functions that it calls.
-    fn serve(&self, names: &Arc<AnalyzerCatalog>) -> bool {
+    fn serves_catalog(&self, names: &Arc<AnalyzerCatalog>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
     }
 
     /// Ensures that analyser catalogs built from now on contain all objects mentioned in these SQL texts.
-    pub(super) fn cover(&self, texts: impl IntoIterator<Item = String>) {
+    pub(super) fn register_texts(&self, texts: impl IntoIterator<Item = String>) {
         for text in texts {
-            if self.texts.borrow_mut().insert(text) {
+            if self.extra_texts.borrow_mut().insert(text) {
                 self.views.borrow_mut().clear();
             }
         }
@@ -172,28 +172,28 @@ impl Routines {
 
     /// Returns the `CatalogView` (analyser catalog and cached statements) for the session's current catalog version,
     /// user and search path.
-    pub(super) fn view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
+    pub(super) fn current_view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
         let viewer =
             runtime.host().authority().map_or_else(|| CatalogViewKey::Path(runtime.schemas()), CatalogViewKey::Session);
-        let is_same = |view: &CatalogView| match (&view.viewer, &viewer) {
+        let is_same = |view: &CatalogView| match (&view.key, &viewer) {
             (CatalogViewKey::Session(cached), CatalogViewKey::Session(now)) => Arc::ptr_eq(cached, now),
             (CatalogViewKey::Path(cached), CatalogViewKey::Path(now)) => cached == now,
             _ => false,
         };
-        if let Some(view) = promote(&mut self.views.borrow_mut(), is_same) {
+        if let Some(view) = move_to_front(&mut self.views.borrow_mut(), is_same) {
             return Ok(view);
         }
         let mut names = Arc::clone(&self.callers_names);
         if let (Some(session), CatalogViewKey::Session(authority)) = (runtime.host().statements(), &viewer) {
-            names = self.current_names(session)?;
+            names = self.current_catalog(session)?;
             authority.role_names().install();
             // Replace the types registered on this thread with those of the new catalog, so that dropped types are
             // forgotten.
-            types::use_names(&names);
+            types::install_catalog_types(&names);
         }
         let generation = GENERATION.replace(GENERATION.get() + 1);
         let view = Rc::new(CatalogView {
-            viewer,
+            key: viewer,
             names,
             generation,
             types: TypeCache::default(),
@@ -209,19 +209,22 @@ impl Routines {
     /// If some function has a polymorphic or `record` argument, the calling statement may pass it a row of a system
     /// table or a `regclass`. In that case the catalog also gets the caller's system tables and the relation names for
     /// `regclass`.
-    fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
-        let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
+    fn current_catalog(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
+        let (callers, mut texts) =
+            (self.callers_names.catalog(), Vec::from_iter(self.extra_texts.borrow().iter().cloned()));
         let is_open =
             |type_oid: &u32| *type_oid == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*type_oid);
         let takes_any_type = callers.functions().any(|function| function.argtypes.iter().any(is_open));
         let relations = || callers.relations().filter(|_| takes_any_type);
         texts.extend(relations().any(|relation| relation.columns.is_empty()).then(|| "regclass".to_owned()));
         let mut names = session.routine_names(&self.callers_names, &texts)?;
-        for place in relations().filter_map(|relation| oids::system_place(relation.oid)?.checked_sub(oids::OWN)) {
+        for place in
+            relations().filter_map(|relation| oids::system_relation_index(relation.oid)?.checked_sub(oids::OWN))
+        {
             if (place as usize) < crate::relations::all().len() {
                 let names = Arc::make_mut(&mut names);
-                names.add_own(place as usize)?;
-                names.forget_types();
+                names.add_pg15_relation(place as usize)?;
+                names.invalidate_type_list();
             }
         }
         Ok(names)

@@ -6,7 +6,7 @@ use rupg_common::Result;
 use rupg_func::Session;
 use rupg_types::Value;
 
-use super::cache::{CatalogView, PreparedStatement, Routines};
+use super::cache::{CatalogView, PreparedStatement, RoutineCache};
 use crate::{
     CallScope, ParsedStatement, Rows, SessionSnapshot, Statement,
     catalog::session_snapshot::User,
@@ -16,22 +16,22 @@ use crate::{
     runtime::Runtime,
 };
 
-pub(super) struct Frame<'a> {
-    routines: Rc<Routines>,
+pub(super) struct CallFrame<'a> {
+    routines: Rc<RoutineCache>,
     view: RefCell<Rc<CatalogView>>,
     /// The runtime for the analyser's catalog of `view`.
     runtime: RefCell<Rc<Runtime<'a>>>,
 }
 
-impl<'a> Frame<'a> {
+impl<'a> CallFrame<'a> {
     /// Creates the call frame for one function call. `code` is a body that is not in the catalog, such as that of a DO
     /// block.
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope, code: Option<&str>) -> Result<Self> {
-        let routines = Routines::of(caller)?;
-        routines.cover(code.map(|code| format!("DO {code}")));
-        let view = routines.view(caller)?;
-        let runtime = caller.for_body(&view.names, scope, Rc::<Routines>::clone(&routines));
-        Ok(Frame { routines, view: RefCell::new(view), runtime: RefCell::new(Rc::new(runtime)) })
+        let routines = RoutineCache::for_caller(caller)?;
+        routines.register_texts(code.map(|code| format!("DO {code}")));
+        let view = routines.current_view(caller)?;
+        let runtime = caller.for_body(&view.names, scope, Rc::<RoutineCache>::clone(&routines));
+        Ok(CallFrame { routines, view: RefCell::new(view), runtime: RefCell::new(Rc::new(runtime)) })
     }
 
     #[inline]
@@ -68,9 +68,9 @@ impl<'a> Frame<'a> {
     pub(super) fn refresh(&self) -> Result<()> {
         let runtime = self.runtime();
         if runtime.host().statements().is_some() {
-            let view = self.routines.view(&runtime)?;
-            if !Arc::ptr_eq(&view.names, runtime.shared_names()?) {
-                let routines = Rc::<Routines>::clone(&self.routines);
+            let view = self.routines.current_view(&runtime)?;
+            if !Arc::ptr_eq(&view.names, runtime.shared_catalog()?) {
+                let routines = Rc::<RoutineCache>::clone(&self.routines);
                 self.runtime.replace(Rc::new(runtime.for_body(&view.names, runtime.call_scope(), routines)));
             }
             self.view.replace(view);
@@ -80,9 +80,9 @@ impl<'a> Frame<'a> {
     }
 
     /// Locks the tables of a dynamic statement, and makes its names known to the runtime.
-    pub(super) fn cover(&self, text: &str) -> Result<()> {
+    pub(super) fn lock_and_register(&self, text: &str) -> Result<()> {
         if let Some(session) = self.runtime().host().statements() {
-            self.routines.cover(session.lock_dynamic(text)?);
+            self.routines.register_texts(session.lock_dynamic(text)?);
             self.refresh()?;
         }
         Ok(())
@@ -90,7 +90,7 @@ impl<'a> Frame<'a> {
 
     /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
     /// `prepare` again.
-    pub(super) fn lock(
+    pub(super) fn prepare_and_lock(
         &self,
         mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
     ) -> Result<Rc<PreparedStatement>> {
@@ -124,12 +124,12 @@ impl<'a> Frame<'a> {
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
         let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
-        let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().atomic());
+        let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
         let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
         let count = if let Some(expressions) = &prepared.expressions {
             let body_runtime = atomic
                 .as_ref()
-                .map(|scope| runtime.for_body(&self.view().names, scope, Rc::<Routines>::clone(&self.routines)));
+                .map(|scope| runtime.for_body(&self.view().names, scope, Rc::<RoutineCache>::clone(&self.routines)));
             let mut environment = RowEnvironment::new(&[], parameters, body_runtime.as_ref().unwrap_or(&runtime));
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
@@ -147,7 +147,7 @@ impl<'a> Frame<'a> {
         self.refresh().map(|()| count)
     }
 
-    /// Like [`Frame::run_into`], but returns the rows.
+    /// Like [`CallFrame::run_into`], but returns the rows.
     pub(super) fn run(&self, prepared: &PreparedStatement, parameters: &[Value], limit: Option<u64>) -> Result<Rows> {
         let mut rows = Rows::new();
         self.run_into(prepared, parameters, limit, &mut |row| {
@@ -159,11 +159,11 @@ impl<'a> Frame<'a> {
 
     /// Analyses and runs a statement without parameters. Returns its columns and its rows.
     pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<crate::Column>, Rows)> {
-        self.cover(parsed.text())?;
-        let prepared = self.lock(|| {
+        self.lock_and_register(parsed.text())?;
+        let prepared = self.prepare_and_lock(|| {
             let runtime = self.runtime();
             let statement =
-                Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &self.session_snapshot())?;
+                Statement::new(parsed, Arc::clone(runtime.shared_catalog()?), &[], false, &self.session_snapshot())?;
             statement.check_privileges()?;
             PreparedStatement::new(statement, &runtime)
         })?;

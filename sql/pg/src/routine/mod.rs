@@ -19,7 +19,7 @@ use rupg_catalog::Function;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
-use self::{frame::Frame, stack::StackGuard};
+use self::{frame::CallFrame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
     compat::{call_types, column_definitions, version::pg15},
@@ -37,26 +37,26 @@ pub use stack::{CALL_STACK_BYTES, is_in_user_function, user_function_calls};
 impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
     pub fn new(session_snapshot: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
-        Runtime::running(session_snapshot, names, host).calling(&UserFunctions)
+        Runtime::for_execution(session_snapshot, names, host).with_functions(&UserFunctionExecutor)
     }
 
     /// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
     pub fn call_event_trigger(&self, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
         let function = definition(self, function)?;
-        let scope = self.call_scope().of_function(function.volatile == b'v', false);
-        let call = || plpgsql::event_trigger(&Frame::new(self, &scope, None)?, function, [event.name(), tag]);
+        let scope = self.call_scope().for_function(function.volatile == b'v', false);
+        let call = || plpgsql::run_event_trigger(&CallFrame::new(self, &scope, None)?, function, [event.name(), tag]);
         with_settings(self, function, call).map_err(pg15::worded)
     }
 
     /// Creates a runtime for handling values of one type outside a statement.
     pub(crate) fn for_type(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
-        Runtime::about(session_snapshot, oid).calling(&UserFunctions)
+        Runtime::for_type_io(session_snapshot, oid).with_functions(&UserFunctionExecutor)
     }
 }
 
-struct UserFunctions;
+struct UserFunctionExecutor;
 
-impl Functions for UserFunctions {
+impl Functions for UserFunctionExecutor {
     fn values(
         &self,
         runtime: &Runtime<'_>,
@@ -67,7 +67,7 @@ impl Functions for UserFunctions {
         // Recognising an extension's function takes a linear search, so a function with a body is ruled out first.
         let user_function = runtime.names().and_then(|names| names.catalog().function(function));
         if !user_function.is_some_and(|definition| matches!(definition.lang, SQL | PLPGSQL)) {
-            if let Some(name) = crate::functions::overrides::of_extension(function) {
+            if let Some(name) = crate::functions::overrides::session_extension_symbol(function) {
                 return runtime.host().call(name, types, arguments, result_type).map(|value| vec![value]);
             }
             let call = rupg_func::Call { session: runtime, args: types, ret: result_type, variadic: false, want: None };
@@ -75,20 +75,20 @@ impl Functions for UserFunctions {
                 return values;
             }
         }
-        let list = column_definitions::of_call(function, arguments);
+        let list = column_definitions::from_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
         let known_definition = definition(runtime, function)?;
-        let resolved = call_types::arguments(known_definition, types, arguments, runtime)?;
+        let resolved = call_types::resolve_argument_types(known_definition, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
         if known_definition.lang != SQL {
-            let call = |frame: &Frame<'_>| match is_code(known_definition) {
-                true => plpgsql::inline(frame, &known_definition.src, false),
-                false => plpgsql::function(frame, known_definition, types, result_type, arguments, list),
+            let call = |frame: &CallFrame<'_>| match is_do_block(known_definition) {
+                true => plpgsql::run_inline(frame, &known_definition.src, false),
+                false => plpgsql::run_function(frame, known_definition, types, result_type, arguments, list),
             };
-            return in_frame(runtime, known_definition, call)?.into_values();
+            return run_in_frame(runtime, known_definition, call)?.into_values();
         }
-        let (mut values, has_one_column) = in_frame(runtime, known_definition, |frame| {
+        let (mut values, has_one_column) = run_in_frame(runtime, known_definition, |frame| {
             sql::call(frame, known_definition, (types, result_type), arguments)
         })?;
         if has_one_column {
@@ -115,22 +115,28 @@ impl Functions for UserFunctions {
         let Some(definition) = definition.filter(streams) else {
             return Ok(None);
         };
-        let list = column_definitions::of_call(function, arguments);
+        let list = column_definitions::from_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
-        let resolved = call_types::arguments(definition, types, arguments, runtime)?;
+        let resolved = call_types::resolve_argument_types(definition, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
         if definition.lang == PLPGSQL {
             // The function runs to its end, and its values wait in a store that can spill to disk.
-            let set = in_frame(runtime, definition, |frame| {
-                plpgsql::function(frame, definition, types, result_type, arguments, list)
+            let set = run_in_frame(runtime, definition, |frame| {
+                plpgsql::run_function(frame, definition, types, result_type, arguments, list)
             })?;
             return Ok(Some(Box::new(set)));
         }
-        let rows = in_frame(runtime, definition, |frame| {
+        let rows = run_in_frame(runtime, definition, |frame| {
             sql::start(frame, definition, (types, result_type), arguments, true)
         })?;
-        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives: result_type, list, rows })))
+        Ok(Some(Box::new(SqlSetCall {
+            function,
+            argument_types: types.to_vec(),
+            result_type,
+            column_list: list,
+            rows,
+        })))
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -138,8 +144,8 @@ impl Functions for UserFunctions {
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
-        let scope = runtime.call_scope().of_function(false, false);
-        let result = StackGuard::run(|| Frame::new(runtime, &scope, Some(text))?.run_parsed(query));
+        let scope = runtime.call_scope().for_function(false, false);
+        let result = StackGuard::run(|| CallFrame::new(runtime, &scope, Some(text))?.run_parsed(query));
         runtime.activate();
         result.map(|(columns, rows)| (columns.iter().map(|column| column.oid).collect(), rows))
     }
@@ -154,10 +160,10 @@ impl Functions for UserFunctions {
 struct SqlSetCall {
     function: u32,
     /// The types of the arguments.
-    types: Vec<u32>,
-    gives: u32,
+    argument_types: Vec<u32>,
+    result_type: u32,
     /// The call's column definition list, as in `FROM f() AS t (a int)`, if it has one.
-    list: Option<Vec<column_definitions::Field>>,
+    column_list: Option<Vec<column_definitions::ResultColumn>>,
     rows: sql::ResultRows,
 }
 
@@ -167,33 +173,50 @@ impl ValueStream for SqlSetCall {
         let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect::<Result<Vec<_>>>();
         let mut values = with_settings(runtime, function, read).map_err(pg15::worded)?;
         if self.rows.has_one_column() {
-            call_types::check_whole_rows(&values, function, (&self.types, self.gives), self.list.as_deref(), runtime)?;
+            call_types::check_whole_rows(
+                &values,
+                function,
+                (&self.argument_types, self.result_type),
+                self.column_list.as_deref(),
+                runtime,
+            )?;
         }
-        call_types::coerce_results(&mut values, function, (&self.types, self.gives), self.list.clone(), runtime)?;
+        call_types::coerce_results(
+            &mut values,
+            function,
+            (&self.argument_types, self.result_type),
+            self.column_list.clone(),
+            runtime,
+        )?;
         Ok(values)
     }
 }
 
 fn definition<'r>(runtime: &'r Runtime<'_>, function: u32) -> Result<&'r Function> {
-    let known_function = runtime.shared_names()?.catalog().function(function);
+    let known_function = runtime.shared_catalog()?.catalog().function(function);
     known_function.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
 
 /// Returns whether the function is the temporary one that holds the code of a DO block.
-fn is_code(function: &Function) -> bool {
+fn is_do_block(function: &Function) -> bool {
     object_of(function.oid) == Some(INLINE_CODE)
 }
 
 /// Checks the EXECUTE privilege and runs a function's body. Checking once per statement would not be enough, because a
 /// function may also be called indirectly, by a domain's constraint or a stored expression.
-fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Frame<'_>) -> Result<T>) -> Result<T> {
+fn run_in_frame<T>(
+    runtime: &Runtime<'_>,
+    function: &Function,
+    body: impl FnOnce(&CallFrame<'_>) -> Result<T>,
+) -> Result<T> {
     let host = runtime.host();
     runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))?;
-    let is_code = is_code(function);
+    let is_code = is_do_block(function);
     let may_commit = is_code || (function.kind == b'p' && function.lang != SQL);
-    let scope = runtime.call_scope().of_function(may_commit || function.volatile == b'v', may_commit);
-    let result =
-        run_call(runtime, function, || body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?));
+    let scope = runtime.call_scope().for_function(may_commit || function.volatile == b'v', may_commit);
+    let result = run_call(runtime, function, || {
+        body(&CallFrame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?)
+    });
     // Without a session the analyser knows no tables, so "relation does not exist" would be misleading.
     result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
         true => not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE"),
@@ -208,7 +231,7 @@ pub(crate) fn call_trigger(
     scope: &CallScope,
     call: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
-    run_call(runtime, function, || plpgsql::trigger(&Frame::new(runtime, scope, None)?, function, call))
+    run_call(runtime, function, || plpgsql::run_trigger(&CallFrame::new(runtime, scope, None)?, function, call))
 }
 
 /// Runs the `body` of one call with the function's settings, and counts the call if `track_functions` says so.
@@ -217,7 +240,7 @@ fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -
     let is_tracked = runtime.host().begin_tracked_call(function.lang == SQL);
     let result = with_settings(runtime, function, body);
     if is_tracked {
-        runtime.host().end_tracked_call((result.is_ok() && !is_code(function)).then_some(function.oid));
+        runtime.host().end_tracked_call((result.is_ok() && !is_do_block(function)).then_some(function.oid));
     }
     result
 }

@@ -12,7 +12,7 @@ use rupg_types::{
 
 use super::{
     cache::{PreparedStatement, SqlFunction},
-    frame::Frame,
+    frame::CallFrame,
 };
 use crate::{
     analyze::{sql_body, sql_body::SqlBody, sql_body_rules},
@@ -25,39 +25,39 @@ use crate::{
 pub(super) struct ResultRows {
     rows: std::vec::IntoIter<Vec<Value>>,
     /// If rows are computed on demand: the suspended query, and the CONTEXT line to add to its errors.
-    query: Option<(SuspendedQuery, String)>,
+    suspended_query: Option<(SuspendedQuery, String)>,
     /// If each row must be packed into one composite value: the types of its fields.
-    fields: Option<Vec<u32>>,
+    field_types: Option<Vec<u32>>,
 }
 
 impl ResultRows {
     /// Returns true if each value is the statement's only column, rather than a row made of its columns.
     pub(super) fn has_one_column(&self) -> bool {
-        self.fields.is_none()
+        self.field_types.is_none()
     }
 
     /// The next value; `None` at the end.
     pub(super) fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
-        let row = match self.query.as_mut().zip(runtime.host().statements()) {
+        let row = match self.suspended_query.as_mut().zip(runtime.host().statements()) {
             Some(((query, line), session)) => {
-                session.resume(query).map_err(|error| in_statement(error, line.clone()))?
+                session.resume(query).map_err(|error| with_context_line(error, line.clone()))?
             }
             None => self.rows.next(),
         };
-        Ok(row.map(|row| match &self.fields {
+        Ok(row.map(|row| match &self.field_types {
             Some(types) => Value::Record(Box::new(Record::new(types.clone(), row))),
             None => row.into_iter().next().unwrap_or(Value::Null),
         }))
     }
 }
 
-fn in_statement(error: Error, line: String) -> Error {
+fn with_context_line(error: Error, line: String) -> Error {
     error.with_position(None).with_context(line)
 }
 
 /// Runs the function. Returns its value, or all values of a set-returning function, and [`ResultRows::has_one_column`].
 pub(super) fn call(
-    frame: &Frame<'_>,
+    frame: &CallFrame<'_>,
     function: &Function,
     types: (&[u32], u32),
     arguments: &[Value],
@@ -73,23 +73,23 @@ pub(super) fn call(
 /// Runs the statements of an SQL function. With `is_lazy`, a read-only last statement is only started, and yields its
 /// rows on demand (manual, 38.5.9).
 pub(super) fn start(
-    frame: &Frame<'_>,
+    frame: &CallFrame<'_>,
     function: &Function,
     (types, result_type): (&[u32], u32),
     arguments: &[Value],
     is_lazy: bool,
 ) -> Result<ResultRows> {
-    let first_version = cached(frame, function.oid, types)?;
+    let first_version = cached_function(frame, function.oid, types)?;
     let (script, mut result) = (&first_version.body.script, ResultRows::default());
     for (at, (_, text)) in script.statements.iter().enumerate() {
         let line = || format!("SQL function \"{}\" statement {}", script.name(), at + 1);
-        let context = |error: Error| in_statement(error, line());
+        let context = |error: Error| with_context_line(error, line());
         if !script.planned(at) {
-            let text = sql_body::with_arguments(&frame.runtime(), function.oid, text, types, arguments);
+            let text = sql_body::inline_arguments(&frame.runtime(), function.oid, text, types, arguments);
             text.and_then(|text| frame.run_utility(&text)).map_err(context)?;
             continue;
         }
-        let prepared = match frame.lock(|| prepare(frame, &first_version, at)) {
+        let prepared = match frame.prepare_and_lock(|| prepare(frame, &first_version, at)) {
             Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => {
                 // Any write to a table with rules is refused by the analysis of a body.
                 let parts = prepare_with_rules(frame, (function.oid, at), types).and_then(|parts| parts.ok_or(error));
@@ -97,7 +97,7 @@ pub(super) fn start(
                     let rows = frame.run(&part, arguments, None).map_err(context)?;
                     if is_main && at + 1 == script.statements.len() && result_type != VOID {
                         result.rows = rows.into_iter();
-                        result.fields = result_fields(function, &part.types, result_type);
+                        result.field_types = result_fields(function, &part.types, result_type);
                     }
                 }
                 continue;
@@ -112,13 +112,13 @@ pub(super) fn start(
         let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
         if is_lazy && !writes && prepared.expressions.is_none() {
             let query = frame.session()?.start(&prepared.nested, arguments, frame.runtime().call_scope());
-            result.query = Some((query.map_err(context)?, line()));
+            result.suspended_query = Some((query.map_err(context)?, line()));
             frame.refresh()?;
         } else {
             result.rows =
                 frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.into_iter();
         }
-        result.fields = result_fields(function, &prepared.types, result_type);
+        result.field_types = result_fields(function, &prepared.types, result_type);
     }
     Ok(result)
 }
@@ -133,7 +133,7 @@ type RewrittenParts = Vec<(Rc<PreparedStatement>, bool)>;
 
 /// Applies the rules to a statement, given by its function's oid and its number, and takes the locks of the resulting
 /// statements. Returns `None` if no rule applies.
-fn prepare_with_rules(frame: &Frame<'_>, statement: (u32, usize), types: &[u32]) -> Result<Option<RewrittenParts>> {
+fn prepare_with_rules(frame: &CallFrame<'_>, statement: (u32, usize), types: &[u32]) -> Result<Option<RewrittenParts>> {
     'analysis: loop {
         let (runtime, session_snapshot) = (frame.runtime(), frame.session_snapshot());
         let statements = sql_body_rules::rewrite(statement, types, &runtime, &session_snapshot);
@@ -161,7 +161,7 @@ fn builds_row(columns: &[u32], result_type: u32) -> bool {
     is_row(result_type) && !matches!(*columns, [one] if one == result_type || (result_type == RECORD && is_row(one)))
 }
 
-fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>> {
+fn cached_function(frame: &CallFrame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>> {
     let (view, statement_start) = (frame.view(), rupg_func::Session::statement_start(&*frame.runtime()));
     view.sql_functions
         .borrow_mut()
@@ -179,7 +179,7 @@ fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>>
 }
 
 /// Returns statement number `at` of an SQL function's body, analysed against the current catalog.
-fn prepare(frame: &Frame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<Rc<PreparedStatement>> {
+fn prepare(frame: &CallFrame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<Rc<PreparedStatement>> {
     let is_current = frame.view().sql_functions.borrow().iter().any(|candidate| Rc::ptr_eq(candidate, function));
     if let Some(statement) = function.statements[at].get().filter(|_| is_current) {
         return Ok(Rc::clone(statement));

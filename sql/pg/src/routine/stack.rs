@@ -27,7 +27,7 @@ pub fn is_in_user_function() -> bool {
 
 /// Counts one running call of a user-defined function, and restores the nesting count when dropped.
 pub(super) struct StackGuard {
-    outer: (usize, usize),
+    outer_state: (usize, usize),
 }
 
 impl StackGuard {
@@ -42,13 +42,13 @@ impl StackGuard {
         }
         CALLS.set((outer.0 + 1, base));
         STARTED.set(STARTED.get() + 1);
-        let _guard = StackGuard { outer };
+        let _guard = StackGuard { outer_state: outer };
         call()
     }
 }
 
 impl Drop for StackGuard {
     fn drop(&mut self) {
-        CALLS.set(self.outer);
+        CALLS.set(self.outer_state);
     }
 }

@@ -100,13 +100,13 @@ pub struct Trigger {
     row: Arc<TriggerRow>,
     operation: Operation,
     timing: Timing,
-    condition: Option<Arc<Condition>>,
+    condition: Option<Arc<WhenCondition>>,
     reads_versions: bool,
 }
 
 /// The compiled WHEN condition of a trigger.
 #[derive(Debug)]
-struct Condition {
+struct WhenCondition {
     test: Scalar,
     /// For each column that the condition reads: whether it comes from NEW rather than OLD, and its `attnum`.
     columns: Vec<(bool, i16)>,
@@ -160,10 +160,10 @@ impl AnalyzerCatalog {
         let mut rows = Vec::from_iter(self.triggers_at(event, timing));
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         let prepare = |row: &TriggerRow| {
-            let condition = thread_types::restoring(|| self.trigger_condition(row.oid))?.map(Arc::new);
+            let condition = thread_types::with_types_restored(|| self.trigger_condition(row.oid))?.map(Arc::new);
             let mut columns = condition.iter().flat_map(|condition| &condition.columns);
             let reads_versions = columns.any(|(_, attnum)| VERSION_COLUMNS.contains(&system_column(*attnum)))
-                || (row.kind & TRIGGER_ROW != 0 && self.may_read_versions(row.function));
+                || (row.kind & TRIGGER_ROW != 0 && self.may_read_version_columns(row.function));
             Ok(Trigger {
                 names: Arc::clone(self),
                 row: Arc::new(row.clone()),
@@ -177,22 +177,22 @@ impl AnalyzerCatalog {
     }
 
     /// Returns whether the body of a trigger function has a field with the name of one of [`VERSION_COLUMNS`].
-    fn may_read_versions(&self, function: u32) -> bool {
+    fn may_read_version_columns(&self, function: u32) -> bool {
         let Some(function) = self.catalog().function(function) else { return false };
         let tokens = Tokens::new(&function.src);
-        (1..tokens.all.len()).any(|at| tokens.word(at - 1) == "." && VERSION_COLUMNS.contains(&&*tokens.name(at)))
+        (1..tokens.all.len()).any(|at| tokens.word(at - 1) == "." && VERSION_COLUMNS.contains(&&*tokens.identifier(at)))
     }
 
-    fn trigger_condition(&self, trigger: u32) -> Result<Option<Condition>> {
+    fn trigger_condition(&self, trigger: u32) -> Result<Option<WhenCondition>> {
         let session_snapshot = SessionSnapshot::default();
-        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::naming(&session_snapshot, self), trigger)?
+        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::for_analysis(&session_snapshot, self), trigger)?
         else {
             return Ok(None);
         };
-        base_type::prepare(&mut test, self.catalog())?;
+        base_type::prepare_expression(&mut test, self.catalog())?;
         crate::functions::overrides::replace_calls(&mut test);
         let table = self.catalog().trigger(trigger).map_or(0, |trigger_row| trigger_row.relation);
-        crate::functions::collations::put_into_expression(&mut test, table, self)?;
+        crate::functions::collations::apply_to_expression(&mut test, table, self)?;
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let ExprKind::Var(var) = expr.kind {
@@ -201,7 +201,7 @@ impl AnalyzerCatalog {
             }
             false
         });
-        Ok(Some(Condition { test: Scalar::new(test), columns }))
+        Ok(Some(WhenCondition { test: Scalar::new(test), columns }))
     }
 }
 
@@ -259,8 +259,10 @@ impl Trigger {
     /// Returns the system columns of NEW, or else of OLD. `version` has the values behind the row's visible columns.
     fn system_columns(&self, is_new: bool, version: &[Value]) -> SystemColumns {
         match (self.timing, is_new) {
-            (Timing::AfterRow, _) | (Timing::BeforeRow, false) => SystemColumns::of_stored(self.row.relation, version),
-            _ => SystemColumns::of_unstored(),
+            (Timing::AfterRow, _) | (Timing::BeforeRow, false) => {
+                SystemColumns::for_stored_row(self.row.relation, version)
+            }
+            _ => SystemColumns::for_unstored_row(),
         }
     }
 
@@ -330,14 +332,18 @@ impl Trigger {
         let trigger_runtime = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
         let function = catalog.function(self.row.function).filter(|candidate| candidate.lang == PLPGSQL);
         let Some(function) = function else { return trigger_functions::call(&trigger_runtime, call) };
-        let mut scope = runtime.call_scope().of_function(function.volatile == b'v', false);
-        scope.depth += 1;
+        let mut scope = runtime.call_scope().for_function(function.volatile == b'v', false);
+        scope.trigger_depth += 1;
         for (name, rows) in [&self.row.old_table, &self.row.new_table].into_iter().zip(transition) {
             let (Some(name), Some(rows)) = (name, rows) else { continue };
             if self.names.is_read_by_view(name) {
                 return Err(not_yet("a transition table with the name of a relation that a view or a policy reads"));
             }
-            scope.tables.push(TransitionTable { name: name.clone(), relation: relation.oid, rows: Arc::clone(rows) });
+            scope.transition_tables.push(TransitionTable {
+                name: name.clone(),
+                relation: relation.oid,
+                rows: Arc::clone(rows),
+            });
         }
         let row = routine::call_trigger(&trigger_runtime, function, &scope, call);
         runtime.activate();

@@ -35,7 +35,7 @@ static NO_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::defa
 
 thread_local! {
     /// The runtime for immutable functions, which need no session.
-    static NO_SESSION: Runtime<'static> = Runtime::without_names(&NO_FACTS);
+    static NO_SESSION: Runtime<'static> = Runtime::without_catalog(&NO_FACTS);
 }
 
 /// An operator or a cast, resolved for given types. It is strict: the caller must return NULL itself if an argument is
@@ -73,17 +73,18 @@ impl Builtin {
         if let Some(cached) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
             return cached.clone();
         }
-        let resolved = Builtin::resolved(name, operands).map(Arc::new);
+        let resolved = Builtin::resolve_uncached(name, operands).map(Arc::new);
         OPERATORS.write().unwrap_or_else(PoisonError::into_inner).insert(key, resolved.clone());
         resolved
     }
 
-    fn resolved(name: &'static str, operands: &[u32]) -> Option<Builtin> {
+    fn resolve_uncached(name: &'static str, operands: &[u32]) -> Option<Builtin> {
         let text = if operands.len() == 1 { format!("SELECT {name} $1") } else { format!("SELECT $1 {name} $2") };
         let types = operands.iter().map(|oid| if *oid == oid::UNKNOWN { 0 } else { *oid }).collect();
         let (statement, names) = (parse(&text).ok()?.pop()?, AnalyzerCatalog::new());
         let parameters = Params { types, variable: true };
-        let query = rupg_analyze::analyze(&statement.node, &Runtime::naming(&NO_FACTS, &names), &parameters).ok()?;
+        let query =
+            rupg_analyze::analyze(&statement.node, &Runtime::for_analysis(&NO_FACTS, &names), &parameters).ok()?;
         let expr = &query.targets.first()?.expr;
         let ExprKind::Func(call) = &expr.kind else { return None };
         let takes = call.args.iter().map(|argument| argument.ty).collect();
@@ -119,7 +120,7 @@ impl Builtin {
         };
         match self.is_immutable {
             true => NO_SESSION.with(run),
-            false => run(&Runtime::without_names(&session_snapshot())),
+            false => run(&Runtime::without_catalog(&session_snapshot())),
         }
         .map_err(pg15::worded)
     }
@@ -132,7 +133,7 @@ impl Step {
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();
-        Some(Step::Function(row, crate::compat::kernels::of(oid)?, constants))
+        Some(Step::Function(row, crate::compat::kernels::for_function(oid)?, constants))
     }
 
     fn is_immutable(&self) -> bool {

@@ -23,7 +23,7 @@ pub enum Conversion {
 }
 
 /// The structure of a type's binary form, as far as it concerns text.
-enum Layout {
+enum BinaryLayout {
     /// Text, after this many other bytes.
     Text(usize),
     /// This many bytes, then length-prefixed values of this type.
@@ -33,11 +33,11 @@ enum Layout {
     WithoutText,
 }
 
-fn malformed() -> Error {
+fn malformed_error() -> Error {
     Error::new(SqlState::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
 }
 
-fn layout(type_oid: u32) -> Result<Layout> {
+fn layout(type_oid: u32) -> Result<BinaryLayout> {
     let unsupported =
         || not_yet(&format!("the binary form of {} in a client encoding other than UTF8", types::shown(type_oid)));
     let Some(row) = types::row(type_oid) else {
@@ -45,39 +45,39 @@ fn layout(type_oid: u32) -> Result<Layout> {
         let relation =
             oids::table_of(type_oid).map(oids::oid_of).or(oids::object_of(type_oid).map(oids::oid_of_relation));
         let is_array = relation.is_some_and(|relation| type_oid == oids::row_type_array(relation));
-        return Ok(if is_array { Layout::Array(oid::RECORD) } else { Layout::Row });
+        return Ok(if is_array { BinaryLayout::Array(oid::RECORD) } else { BinaryLayout::Row });
     };
-    if let Some(base_type) = base_type::exactly(type_oid) {
+    if let Some(base_type) = base_type::find_by_oid(type_oid) {
         return match base_type.name {
-            _ if base_type.is_text => Ok(Layout::Text(0)),
-            "hstore" => Ok(Layout::Items(4, oid::TEXT)),
-            "vector" | "halfvec" => Ok(Layout::WithoutText),
+            _ if base_type.is_text => Ok(BinaryLayout::Text(0)),
+            "hstore" => Ok(BinaryLayout::Items(4, oid::TEXT)),
+            "vector" | "halfvec" => Ok(BinaryLayout::WithoutText),
             _ => Err(unsupported()),
         };
     }
     Ok(match (type_oid, row.kind) {
-        (oid::JSON | oid::UNKNOWN | oid::CSTRING | oid::REFCURSOR, _) | (_, b'e') => Layout::Text(0),
-        (oid::JSONB | oid::JSONPATH, _) => Layout::Text(1),
+        (oid::JSON | oid::UNKNOWN | oid::CSTRING | oid::REFCURSOR, _) | (_, b'e') => BinaryLayout::Text(0),
+        (oid::JSONB | oid::JSONPATH, _) => BinaryLayout::Text(1),
         (oid::XML | oid::TSVECTOR | oid::TSQUERY, _) => return Err(unsupported()),
-        (oid::RECORD, _) | (_, b'c') => Layout::Row,
+        (oid::RECORD, _) | (_, b'c') => BinaryLayout::Row,
         (_, b'd') => return layout(row.base),
-        (_, b'r') => Layout::Items(1, builtin::range_subtype(type_oid).ok_or_else(malformed)?),
-        (_, b'm') => Layout::Items(4, builtin::multirange_range(type_oid).ok_or_else(malformed)?),
-        _ if row.category == b'A' || type_oid == oid::RECORD_ARRAY => Layout::Array(row.elem),
-        _ if row.category == b'S' => Layout::Text(0),
-        _ => Layout::WithoutText,
+        (_, b'r') => BinaryLayout::Items(1, builtin::range_subtype(type_oid).ok_or_else(malformed_error)?),
+        (_, b'm') => BinaryLayout::Items(4, builtin::multirange_range(type_oid).ok_or_else(malformed_error)?),
+        _ if row.category == b'A' || type_oid == oid::RECORD_ARRAY => BinaryLayout::Array(row.elem),
+        _ if row.category == b'S' => BinaryLayout::Text(0),
+        _ => BinaryLayout::WithoutText,
     })
 }
 
 /// Moves `count` bytes from `rest` to `out`, and returns them.
 fn copy<'a>(count: usize, rest: &mut &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8]> {
-    let bytes = rest.split_off(..count).ok_or_else(malformed)?;
+    let bytes = rest.split_off(..count).ok_or_else(malformed_error)?;
     out.extend_from_slice(bytes);
     Ok(bytes)
 }
 
-fn copy_word(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<u32> {
-    copy(4, rest, out)?.try_into().map(u32::from_be_bytes).map_err(|_| malformed())
+fn copy_u32(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<u32> {
+    copy(4, rest, out)?.try_into().map(u32::from_be_bytes).map_err(|_| malformed_error())
 }
 
 impl Conversion {
@@ -87,32 +87,32 @@ impl Conversion {
     /// Fails as [`Encoding::decode`] and [`Encoding::encode`] do, with 22P03 for malformed bytes, and with 0A000 for
     /// `xml`, `tsvector` and `tsquery`.
     pub fn value(self, type_oid: u32, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
-        self.nested(type_oid, bytes, out, 0)
+        self.convert_value(type_oid, bytes, out, 0)
     }
 
     /// Like [`Conversion::value`], for the length-prefixed value at the start of `rest`. The length is -1 for NULL.
     pub fn field(self, type_oid: u32, rest: &mut &[u8], out: &mut Vec<u8>) -> Result<()> {
-        self.item(type_oid, rest, out, 0)
+        self.convert_item(type_oid, rest, out, 0)
     }
 
-    fn item(self, type_oid: u32, rest: &mut &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
-        let length = copy_word(rest, out)?;
+    fn convert_item(self, type_oid: u32, rest: &mut &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+        let length = copy_u32(rest, out)?;
         if length == u32::MAX {
             return Ok(());
         }
         let start = out.len();
-        self.nested(type_oid, rest.split_off(..length as usize).ok_or_else(malformed)?, out, depth)?;
-        let length = u32::try_from(out.len() - start).map_err(|_| malformed())?;
+        self.convert_value(type_oid, rest.split_off(..length as usize).ok_or_else(malformed_error)?, out, depth)?;
+        let length = u32::try_from(out.len() - start).map_err(|_| malformed_error())?;
         out[start - 4..start].copy_from_slice(&length.to_be_bytes());
         Ok(())
     }
 
-    fn nested(self, type_oid: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
+    fn convert_value(self, type_oid: u32, mut bytes: &[u8], out: &mut Vec<u8>, depth: usize) -> Result<()> {
         let rest = &mut bytes;
         let element = match layout(type_oid)? {
-            _ if depth > MAX_DEPTH => return Err(malformed()),
-            Layout::WithoutText => return copy(rest.len(), rest, out).map(drop),
-            Layout::Text(header) => {
+            _ if depth > MAX_DEPTH => return Err(malformed_error()),
+            BinaryLayout::WithoutText => return copy(rest.len(), rest, out).map(drop),
+            BinaryLayout::Text(header) => {
                 copy(header, rest, out)?;
                 out.extend_from_slice(&match self {
                     Conversion::From(encoding) => encoding.decode(rest)?,
@@ -120,22 +120,22 @@ impl Conversion {
                 });
                 return Ok(());
             }
-            Layout::Row => {
-                for _ in 0..copy_word(rest, out)? {
-                    let field = copy_word(rest, out)?;
-                    self.item(field, rest, out, depth + 1)?;
+            BinaryLayout::Row => {
+                for _ in 0..copy_u32(rest, out)? {
+                    let field = copy_u32(rest, out)?;
+                    self.convert_item(field, rest, out, depth + 1)?;
                 }
                 return copy(rest.len(), rest, out).map(drop);
             }
-            Layout::Items(header, element) => copy(header, rest, out).map(|_| element)?,
-            Layout::Array(element) => {
+            BinaryLayout::Items(header, element) => copy(header, rest, out).map(|_| element)?,
+            BinaryLayout::Array(element) => {
                 // After the number of dimensions come the flags, the element type and the dimensions.
-                let dimensions = copy_word(rest, out)? as usize;
+                let dimensions = copy_u32(rest, out)? as usize;
                 copy(8 + DIMENSION_BYTES * dimensions, rest, out).map(|_| element)?
             }
         };
         while !rest.is_empty() {
-            self.item(element, rest, out, depth + 1)?;
+            self.convert_item(element, rest, out, depth + 1)?;
         }
         Ok(())
     }

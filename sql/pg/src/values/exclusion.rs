@@ -20,7 +20,7 @@ pub const METHODS: [&str; 4] = ["btree", "hash", "gist", "spgist"];
 #[derive(Clone, Copy, Debug)]
 pub struct Operator {
     row: &'static OperatorRow,
-    operand: u32,
+    operand_type: u32,
 }
 
 impl Operator {
@@ -28,7 +28,7 @@ impl Operator {
     pub fn find(name: &str, type_oid: u32) -> Option<Self> {
         let taking = |input: u32| builtin::operators_named(name).find(|row| row.left == input && row.right == input);
         let row = input_types(type_oid).into_iter().find_map(taking)?;
-        Some(Operator { row, operand: rupg_func::base_type(type_oid) })
+        Some(Operator { row, operand_type: rupg_func::base_type(type_oid) })
     }
 
     /// Returns the operator's oid in `pg_operator`.
@@ -39,15 +39,16 @@ impl Operator {
     /// Returns whether the operator, which must be immutable, is true for two non-NULL values.
     pub fn holds(self, operands: &[Value; 2]) -> Result<bool> {
         thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-        let kernel = rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.shown())))?;
+        let kernel =
+            rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.signature_text())))?;
         DEFAULT_SNAPSHOT.with(|session_snapshot| {
-            let (session, args) = (&Runtime::about(session_snapshot, self.operand), &[self.operand; 2]);
+            let (session, args) = (&Runtime::for_type_io(session_snapshot, self.operand_type), &[self.operand_type; 2]);
             let call = Call { session, args, ret: oid::BOOL, variadic: false, want: None };
             Ok(kernel(&call, operands)? == Value::Bool(true))
         })
     }
 
-    fn shown(self) -> String {
+    fn signature_text(self) -> String {
         format!("{}({},{})", self.row.name, types::shown(self.row.left), types::shown(self.row.right))
     }
 }
@@ -82,7 +83,7 @@ impl Element<'_> {
                 .any(|amop| amop.family == class.family && amop.purpose == b's'),
         };
         let family = builtin::named_by_oid(Named::Opfamily, class.family).map_or(class.name.as_str(), |row| row.name);
-        if is_member { Ok(()) } else { Err(outside_family(operator, family)) }
+        if is_member { Ok(()) } else { Err(not_in_family_error(operator, family)) }
     }
 
     fn commutative_operator(&self) -> Result<Operator> {
@@ -96,7 +97,7 @@ impl Element<'_> {
         if found.row.commutator != found.oid() {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
-                format!("operator {} is not commutative", found.shown()),
+                format!("operator {} is not commutative", found.signature_text()),
             )
             .with_detail("Only commutative operators can be used in exclusion constraints."));
         }
@@ -108,8 +109,8 @@ fn is_built_in(name: &RelationName) -> bool {
     name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
 }
 
-fn outside_family(operator: Operator, family: &str) -> Error {
-    let message = format!("operator {} is not a member of operator family \"{family}\"", operator.shown());
+fn not_in_family_error(operator: Operator, family: &str) -> Error {
+    let message = format!("operator {} is not a member of operator family \"{family}\"", operator.signature_text());
     Error::new(SqlState::WRONG_OBJECT_TYPE, message)
         .with_detail("The exclusion operator must be related to the index operator class for the constraint.")
 }

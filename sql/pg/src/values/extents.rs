@@ -20,7 +20,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Inet, Numeric, NumericSign, RANGE_LB_INC, RANGE_UB_INC, Range, Value, oid};
 
 use super::terms::TermQuery;
-use crate::catalog::types::use_learned_for;
+use crate::catalog::types::install_types_for;
 
 /// The first and the last ordinal of a value.
 pub type Extent = [u64; 2];
@@ -36,12 +36,12 @@ const UNBOUNDED_BELOW: u8 = 17;
 const EMPTY: u8 = 18;
 /// A multirange with more ranges than this has a single extent, from its first range to its last.
 const MAX_EXTENTS: usize = 16;
-/// The greatest magnitude that [`spaced`] tells apart.
+/// The greatest magnitude that [`ordinals_around`] tells apart.
 const SPACED_LIMIT: i128 = (1 << 62) - 1;
 
 /// Returns whether the type is a range or multirange whose bounds have ordinals: numbers, dates or times.
 pub fn is_range(type_oid: u32) -> bool {
-    use_learned_for(type_oid);
+    install_types_for(type_oid);
     let base = base_type(type_oid);
     builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).is_some_and(|subtype| {
         matches!(base_type(subtype), oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 | oid::NUMERIC)
@@ -60,16 +60,16 @@ pub fn has(type_oid: u32) -> bool {
 pub fn of(type_oid: u32, value: &Value) -> Vec<Extent> {
     match value {
         Value::Null => Vec::new(),
-        Value::Range(range) => Vec::from_iter(of_range(range)),
+        Value::Range(range) => Vec::from_iter(range_extent(range)),
         Value::Multirange(ranges) => {
-            let extents = Vec::from_iter(ranges.iter().filter_map(of_range));
+            let extents = Vec::from_iter(ranges.iter().filter_map(range_extent));
             match extents[..] {
                 [[start, _], .., [_, end]] if extents.len() > MAX_EXTENTS => vec![[start, end]],
                 _ => extents,
             }
         }
-        Value::Inet(address) => vec![of_network(address)],
-        Value::Bytea(figure) => vec![of_figure(base_type(type_oid) == oid::CIRCLE, figure)],
+        Value::Inet(address) => vec![network_extent(address)],
+        Value::Bytea(figure) => vec![geometry_extent(base_type(type_oid) == oid::CIRCLE, figure)],
         bound => vec![ordinals(bound).map_or(ALL, |[_, at, _]| [at, at])],
     }
 }
@@ -81,7 +81,7 @@ pub fn borders(extents: &[Extent]) -> Vec<Extent> {
     vec![[start.saturating_sub(1), *start], [*end, end.saturating_add(1)]]
 }
 
-fn of_range(range: &Range) -> Option<Extent> {
+fn range_extent(range: &Range) -> Option<Extent> {
     let has = |flag: u8| range.flags & flag != 0;
     let lower = ordinals(&range.lower).filter(|_| range.has_lower());
     let upper = ordinals(&range.upper).filter(|_| range.has_upper());
@@ -95,27 +95,27 @@ fn ordinals(value: &Value) -> Option<[u64; 3]> {
     const SECOND_US: i128 = 1_000_000;
     let dense = |at: u64| [at.saturating_sub(1), at, at];
     Some(match value {
-        Value::Int2(number) => dense(unsigned((*number).into())),
-        Value::Int4(number) | Value::Date(number) => dense(unsigned((*number).into())),
-        Value::Int8(number) => dense(unsigned(*number)),
-        Value::Float4(number) => dense(float((*number).into())),
-        Value::Float8(number) => dense(float(*number)),
+        Value::Int2(number) => dense(integer_ordinal((*number).into())),
+        Value::Int4(number) | Value::Date(number) => dense(integer_ordinal((*number).into())),
+        Value::Int8(number) => dense(integer_ordinal(*number)),
+        Value::Float4(number) => dense(float_ordinal((*number).into())),
+        Value::Float8(number) => dense(float_ordinal(*number)),
         // Whole seconds get round binary ordinals, whose extents need few locks.
         Value::Time(time) | Value::Timestamp(time) | Value::TimestampTz(time) => {
             let time = i128::from(*time);
-            spaced((time.div_euclid(SECOND_US) << 20) + time.rem_euclid(SECOND_US), true)
+            ordinals_around((time.div_euclid(SECOND_US) << 20) + time.rem_euclid(SECOND_US), true)
         }
-        Value::Numeric(number) => numeric(number),
+        Value::Numeric(number) => numeric_ordinals(number),
         _ => return None,
     })
 }
 
-fn unsigned(number: i64) -> u64 {
+fn integer_ordinal(number: i64) -> u64 {
     (number ^ i64::MIN).cast_unsigned()
 }
 
 /// Returns the ordinal of a float. Both zeros are equal, and NaN is the greatest value.
-fn float(number: f64) -> u64 {
+fn float_ordinal(number: f64) -> u64 {
     match number {
         _ if number.is_nan() => u64::MAX,
         ..0.0 => !number.to_bits(),
@@ -125,13 +125,13 @@ fn float(number: f64) -> u64 {
 
 /// Like [`ordinals`], for a value that is exactly the number `floor`, or else lies between it and the next. Exact
 /// values get the even ordinals, so that a bound tells whether it includes its value.
-fn spaced(floor: i128, is_exact: bool) -> [u64; 3] {
-    let at = unsigned(2 * floor.clamp(-SPACED_LIMIT, SPACED_LIMIT) as i64);
+fn ordinals_around(floor: i128, is_exact: bool) -> [u64; 3] {
+    let at = integer_ordinal(2 * floor.clamp(-SPACED_LIMIT, SPACED_LIMIT) as i64);
     if is_exact && floor.abs() < SPACED_LIMIT { [at - 1, at, at + 1] } else { [at + 1; 3] }
 }
 
 /// Returns the ordinals of a numeric, which consist of its weight and its first four base-10000 digits.
-fn numeric(number: &Numeric) -> [u64; 3] {
+fn numeric_ordinals(number: &Numeric) -> [u64; 3] {
     const DIGITS: usize = 4;
     const LEAST_WEIGHT: i16 = -64;
     const GREATEST_WEIGHT: i16 = 63;
@@ -150,13 +150,15 @@ fn numeric(number: &Numeric) -> [u64; 3] {
         _ => (SPACED_LIMIT, false),
     };
     match sign {
-        NumericSign::Negative | NumericSign::NegativeInfinity => spaced(-magnitude - i128::from(!is_exact), is_exact),
-        _ => spaced(magnitude, is_exact),
+        NumericSign::Negative | NumericSign::NegativeInfinity => {
+            ordinals_around(-magnitude - i128::from(!is_exact), is_exact)
+        }
+        _ => ordinals_around(magnitude, is_exact),
     }
 }
 
 /// Returns the extent of a network: one bit for the family, then the first 63 bits of its addresses.
-fn of_network(address: &Inet) -> Extent {
+fn network_extent(address: &Inet) -> Extent {
     let family = u64::from(address.family.max_bits() > 32) << 63;
     let first = (u128::from_be_bytes(address.masked(address.bits).addr) >> 65) as u64;
     let hosts = (u64::MAX >> 1).checked_shr(address.bits.into()).unwrap_or(0);
@@ -164,7 +166,7 @@ fn of_network(address: &Inet) -> Extent {
 }
 
 /// Returns the extent of a geometric figure in its binary form, widened by the tolerance of the geometric operators.
-fn of_figure(is_circle: bool, figure: &[u8]) -> Extent {
+fn geometry_extent(is_circle: bool, figure: &[u8]) -> Extent {
     /// The low bits of an ordinal that are rounded away, so that the extent needs few locks.
     const ROUNDED: u64 = u32::MAX as u64;
     // A polygon begins with the number of its points, in four bytes.
@@ -177,7 +179,7 @@ fn of_figure(is_circle: bool, figure: &[u8]) -> Extent {
         _ => numbers.iter().step_by(2).fold((f64::MAX, f64::MIN), |(least, most), x| (x.min(least), x.max(most))),
     };
     let margin = 2e-6 + scale * 1e-12;
-    [float(least - margin) & !ROUNDED, float(most + margin) | ROUNDED]
+    [float_ordinal(least - margin) & !ROUNDED, float_ordinal(most + margin) | ROUNDED]
 }
 
 fn encode(class: u8, first: u64, second: u64) -> Vec<u8> {

@@ -27,7 +27,7 @@ pub(crate) const METHODS: [(&str, u32); 6] =
 
 /// The type that an operator class indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Input {
+enum InputType {
     /// A built-in type, by its oid.
     Builtin(u32),
     /// A type of an extension, by its name.
@@ -51,7 +51,7 @@ pub struct IndexClass {
     pub(crate) family: u32,
     /// Whether the class has an operator FOR ORDER BY.
     pub has_distance: bool,
-    input: Input,
+    input: InputType,
     is_default: bool,
 }
 
@@ -59,11 +59,11 @@ static ALL: LazyLock<Vec<IndexClass>> = LazyLock::new(|| {
     let declared = extensions::ALL.iter().flat_map(|extension| {
         let statements = extension.statements().unwrap_or_default().into_iter();
         statements.filter_map(move |parsed| match &parsed.node {
-            Node::CreateOpClassStmt(create) => IndexClass::declared(create, extension.name),
+            Node::CreateOpClassStmt(create) => IndexClass::from_declaration(create, extension.name),
             _ => None,
         })
     });
-    builtin::opclasses().iter().filter_map(IndexClass::built_in).chain(declared).collect()
+    builtin::opclasses().iter().filter_map(IndexClass::from_builtin).chain(declared).collect()
 });
 
 /// Returns the classes of an access method: the built-in ones, and then those of all available extensions.
@@ -73,7 +73,7 @@ pub fn of_method(method: &str) -> impl Iterator<Item = &'static IndexClass> {
 
 /// Returns the class among `classes` that is the default for a key of the type `type_oid`.
 pub fn default_among(classes: &[&'static IndexClass], type_oid: u32) -> Option<&'static IndexClass> {
-    inputs(type_oid)
+    candidate_input_types(type_oid)
         .into_iter()
         .find_map(|input| classes.iter().copied().find(|class| class.is_default && class.input == input))
 }
@@ -104,7 +104,7 @@ pub(crate) fn is_undeclared_default(name: &str) -> bool {
 }
 
 impl IndexClass {
-    fn built_in(row: &OpclassRow) -> Option<Self> {
+    fn from_builtin(row: &OpclassRow) -> Option<Self> {
         let (method, _) = METHODS.iter().find(|(_, oid)| *oid == row.method)?;
         (!crate::compat::version::pg15::later_type(row.intype)).then(|| IndexClass {
             name: row.name.to_owned(),
@@ -113,12 +113,12 @@ impl IndexClass {
             oid: row.oid,
             family: row.family,
             has_distance: builtin::amops_of_family(row.family).any(|member| member.purpose == b'o'),
-            input: Input::Builtin(row.intype),
+            input: InputType::Builtin(row.intype),
             is_default: is_builtin_default(row),
         })
     }
 
-    fn declared(create: &CreateOpClassStmt, extension: &'static str) -> Option<Self> {
+    fn from_declaration(create: &CreateOpClassStmt, extension: &'static str) -> Option<Self> {
         let (type_name, method) = (create.datatype.as_ref()?, create.amname.as_deref()?);
         let name = name_of(&type_name.names).1;
         let orders = |item: &Node| matches!(item, Node::CreateOpClassItem(item) if !item.order_family.is_empty());
@@ -131,9 +131,9 @@ impl IndexClass {
             has_distance: extensions::access_method(method).is_some() || create.items.iter().flatten().any(orders),
             input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID)
             {
-                Some(row) => Input::Builtin(row.oid),
-                None if type_name.arrayBounds.is_empty() => Input::Extension(name),
-                None => Input::ExtensionArray(name),
+                Some(row) => InputType::Builtin(row.oid),
+                None if type_name.arrayBounds.is_empty() => InputType::Extension(name),
+                None => InputType::ExtensionArray(name),
             },
             is_default: create.isDefault || is_undeclared_default(&name_of(&create.opclassname).1),
         })
@@ -141,7 +141,7 @@ impl IndexClass {
 
     /// Fails with 42804 unless the class accepts a key of the type `type_oid`.
     pub fn check_input(&self, type_oid: u32) -> Result<()> {
-        if inputs(type_oid).contains(&self.input) {
+        if candidate_input_types(type_oid).contains(&self.input) {
             return Ok(());
         }
         let message = format!("operator class \"{}\" does not accept data type {}", self.name, types::shown(type_oid));
@@ -150,28 +150,32 @@ impl IndexClass {
 
     /// Returns whether the class has another equality than the type `type_oid` itself, as `text_ops` has for `citext`.
     pub fn changes_equality(&self, type_oid: u32) -> bool {
-        let (input, padded) = (inputs(type_oid).into_iter().next(), Input::Builtin(oid::BPCHAR));
+        let (input, padded) = (candidate_input_types(type_oid).into_iter().next(), InputType::Builtin(oid::BPCHAR));
         self.name == "record_image_ops"
             || (input.as_ref() != Some(&self.input)
-                && (self.input == padded || matches!(input, Some(Input::Extension(_)))))
+                && (self.input == padded || matches!(input, Some(InputType::Extension(_)))))
     }
 }
 
 /// Returns the types whose operator classes accept a key of the type `type_oid`, in the order of preference.
-fn inputs(type_oid: u32) -> Vec<Input> {
-    types::use_learned_for(type_oid);
-    let builtin = input_types(type_oid).into_iter().map(Input::Builtin);
-    if let Some((_, base)) = base_type::below(type_oid) {
-        return [Input::Extension(base.name.to_owned())].into_iter().chain(builtin.filter(|_| base.is_text)).collect();
+fn candidate_input_types(type_oid: u32) -> Vec<InputType> {
+    types::install_types_for(type_oid);
+    let builtin = input_types(type_oid).into_iter().map(InputType::Builtin);
+    if let Some((_, base)) = base_type::find_through_domains(type_oid) {
+        return [InputType::Extension(base.name.to_owned())]
+            .into_iter()
+            .chain(builtin.filter(|_| base.is_text))
+            .collect();
     }
-    let array = base_type::within(type_oid).map(|(_, base)| Input::ExtensionArray(base.name.to_owned()));
+    let array =
+        base_type::find_through_arrays(type_oid).map(|(_, base)| InputType::ExtensionArray(base.name.to_owned()));
     array.into_iter().chain(builtin).collect()
 }
 
 /// Returns the types whose built-in operator classes and operators accept values of the type `type_oid`, in the order
 /// of preference.
 pub fn input_types(type_oid: u32) -> Vec<u32> {
-    types::use_learned_for(type_oid);
+    types::install_types_for(type_oid);
     let base = rupg_func::base_type(type_oid);
     let polymorphic = builtin::type_by_oid(base).and_then(|row| match (row.kind, row.category) {
         (b'e', _) => Some(oid::ANYENUM),

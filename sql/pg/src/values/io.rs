@@ -6,7 +6,7 @@ use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, r
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    catalog::types::{self, below_domains, use_learned_for},
+    catalog::types::{self, below_domains, install_types_for},
     compat::{any_array, nested_domains, version::pg15},
     extensions::base_type::{catalog, forms},
     runtime::Runtime,
@@ -14,7 +14,7 @@ use crate::{
 
 /// The name of a type with its modifier: `numeric(50,2)`, `interval(3)`.
 pub fn shown_with(oid: u32, type_mod: i32) -> String {
-    types::shown_with(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
+    types::format_with_typmod(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
 }
 
 /// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
@@ -26,7 +26,7 @@ pub fn named(text: &str, session_snapshot: &SessionSnapshot) -> Result<(u32, i32
 /// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
 pub fn named_among(text: &str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
     let (oid, type_mod) =
-        rupg_analyze::parse_type(text, &Runtime::naming(session_snapshot, names))?.map_err(|error| {
+        rupg_analyze::parse_type(text, &Runtime::for_analysis(session_snapshot, names))?.map_err(|error| {
             crate::extensions::vector::missing_type(&error).map_or(error, crate::parse::parsed::not_yet)
         })?;
     catalog::check_modifier(oid, type_mod)?;
@@ -35,13 +35,13 @@ pub fn named_among(text: &str, names: &AnalyzerCatalog, session_snapshot: &Sessi
 
 /// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
-    forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
+    forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
 /// `uuid`.
 pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
-    let text = &*pg15::input_text(type_oid, text)?;
+    let text = &*pg15::adapt_input_text(type_oid, text)?;
     let value = match type_oid {
         oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
         oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
@@ -68,8 +68,8 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);
     }
-    use_learned_for(oid);
-    forms::fit(oid, value, type_mod)
+    install_types_for(oid);
+    forms::check_typmod(oid, value, type_mod)
 }
 
 /// Returns the built-in types that a type consists of, below its domains, fields, elements and bounds. For a built-in
@@ -78,13 +78,13 @@ pub fn builtin_parts(oid: u32) -> Vec<u32> {
     if oid < rupg_catalog::FIRST_NORMAL_OID {
         return vec![oid];
     }
-    let Some(names) = types::names_of(oid) else { return Vec::new() };
-    use_learned_for(oid);
+    let Some(names) = types::catalog_for_type(oid) else { return Vec::new() };
+    install_types_for(oid);
     let (mut next, mut found) = (vec![oid], Vec::new());
     while let Some(part) = next.pop().map(rupg_func::base_type) {
         match part < rupg_catalog::FIRST_NORMAL_OID {
             true => found.push(part),
-            false => next.extend(nested_domains::parts(part, names.catalog())),
+            false => next.extend(nested_domains::part_types(part, names.catalog())),
         }
     }
     found
@@ -97,12 +97,12 @@ pub fn check_domain(oid: u32, value: &Value, session_snapshot: &SessionSnapshot)
         return Ok(());
     }
     let runtime = Runtime::for_type(session_snapshot, oid);
-    let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
-    check().or_else(|error| match types::names_of(oid) {
+    let check = || nested_domains::find_violation(oid, value, &runtime)?.map_or(Ok(()), Err);
+    check().or_else(|error| match types::catalog_for_type(oid) {
         // These errors may mean that the constraint calls a user-defined function. Such functions are not registered
         // with the rupg library up front, because that is slow. Register them and retry.
         Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
-            types::use_names(&names);
+            types::install_catalog_types(&names);
             crate::functions::overrides::register();
             check()
         }
@@ -146,13 +146,13 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             return Ok(Value::Numeric(number));
         }
     }
-    use_learned_for(oid);
+    install_types_for(oid);
     let (oid, type_mod) = below_domains(oid, type_mod);
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
         return value;
     }
     if oid == oid::ANYARRAY
-        && let Some(element_type) = array_type_in(bytes)
+        && let Some(element_type) = binary_array_type(bytes)
     {
         return receive(element_type, -1, bytes, session_snapshot).map(|array| any_array::wrap(element_type, array));
     }
@@ -166,7 +166,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
         }
         None if oid == oid::TSQUERY && bytes == EMPTY_QUERY => input(oid, type_mod, "", session_snapshot),
         None if oid == oid::TIMETZ
-            && let Some(value) = far_zone(bytes) =>
+            && let Some(value) = receive_large_zone_timetz(bytes) =>
         {
             Ok(value)
         }
@@ -202,13 +202,13 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
 }
 
 /// Returns the type of an array in binary form, whose third number is the oid of its elements' type.
-fn array_type_in(bytes: &[u8]) -> Option<u32> {
+fn binary_array_type(bytes: &[u8]) -> Option<u32> {
     let element = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?);
     builtin::type_by_oid(element).map(|row| row.array).filter(|array| *array != 0)
 }
 
 /// Decodes a `timetz` whose zone is between 16 hours and a week from UTC. `AT TIME ZONE` can produce such values.
-fn far_zone(bytes: &[u8]) -> Option<Value> {
+fn receive_large_zone_timetz(bytes: &[u8]) -> Option<Value> {
     const HOUR_S: u32 = 3600;
     const DAY_US: i64 = 86_400_000_000;
     let (time, zone) = bytes.split_first_chunk()?;
@@ -244,10 +244,10 @@ fn receive_row(bytes: &mut Recv<'_>, session_snapshot: &SessionSnapshot) -> Resu
 
 /// Returns the binary form of a non-NULL value, using its type's send function.
 pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
-    let (oid, value) = any_array::unwrapped(oid, value);
-    use_learned_for(oid);
+    let (oid, value) = any_array::inner_array(oid, value);
+    install_types_for(oid);
     let mut out = Vec::new();
-    rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
+    rupg_func::send(oid, &*forms::to_binary_values(oid, value)?, &mut out)?;
     Ok(out)
 }
 
@@ -255,14 +255,14 @@ impl AnalyzerCatalog {
     /// Parses a value of `regclass` or another `reg*` type, by looking up the name in this catalog. Fails with 42P01,
     /// 42704 or 42883 for an unknown name.
     pub fn input(&self, oid: u32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
-        forms::input(oid, text, -1, &Runtime::naming(session_snapshot, self))
+        forms::input(oid, text, -1, &Runtime::for_analysis(session_snapshot, self))
     }
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
         crate::catalog::thread_types::include(self.types());
-        let (oid, value) = any_array::unwrapped(oid, value);
+        let (oid, value) = any_array::inner_array(oid, value);
         let mut out = Vec::new();
-        rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
+        rupg_func::send(oid, &*forms::to_binary_values(oid, value)?, &mut out)?;
         Ok(out)
     }
     /// Returns the text form of a value that needs this catalog: a row of a table or view, or a `regclass` or other

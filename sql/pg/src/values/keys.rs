@@ -5,14 +5,14 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
 
-use crate::{SessionSnapshot, catalog::types::use_learned_for, extensions::base_type, values::io};
+use crate::{SessionSnapshot, catalog::types::install_types_for, extensions::base_type, values::io};
 
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
 
 /// Returns whether this module has a key encoding for the type.
 pub fn has(oid: u32) -> bool {
-    if base_type::below(oid).is_some() {
+    if base_type::find_through_domains(oid).is_some() {
         return true;
     }
     let oid = rupg_func::base_type(oid);
@@ -22,8 +22,8 @@ pub fn has(oid: u32) -> bool {
 
 /// Returns whether values of the type are equal exactly when their binary forms are.
 pub fn is_bytewise(oid: u32) -> bool {
-    use_learned_for(oid);
-    if base_type::below(oid).is_some() {
+    install_types_for(oid);
+    if base_type::find_through_domains(oid).is_some() {
         return false;
     }
     let oid = rupg_func::base_type(oid);
@@ -64,7 +64,7 @@ pub fn is_bytewise(oid: u32) -> bool {
 
 /// True when the type has a btree operator class, so that its values can be keys.
 pub fn is_ordered(oid: u32) -> bool {
-    use_learned_for(oid);
+    install_types_for(oid);
     rupg_analyze::sort_operators(oid).0 != 0
 }
 
@@ -88,13 +88,13 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
         Value::Numeric(number) => {
             let mut digits = Vec::new();
             rupg_types::numeric_out(number, &mut digits);
-            *number = rupg_types::numeric_in(&without_zeros(&String::from_utf8_lossy(&digits)), -1)?;
+            *number = rupg_types::numeric_in(&trim_trailing_zeros(&String::from_utf8_lossy(&digits)), -1)?;
         }
-        Value::Interval(interval) => *interval = in_days(span(interval)),
+        Value::Interval(interval) => *interval = interval_from_micros(interval_micros(interval)),
         Value::Text(text) if base == oid::BPCHAR => text.truncate(text.trim_end_matches(' ').len()),
-        Value::Text(text) if base == oid::JSONB => *text = without_zeros(text),
+        Value::Text(text) if base == oid::JSONB => *text = trim_trailing_zeros(text),
         Value::Text(text) => {
-            if let Some((_, base)) = base_type::below(type_oid) {
+            if let Some((_, base)) = base_type::find_through_domains(type_oid) {
                 *text = (base.canonical)(text)?;
             }
         }
@@ -116,7 +116,7 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
 }
 
 /// Removes trailing fractional zeros from the text of a numeric or a `jsonb` value.
-pub(crate) fn without_zeros(text: &str) -> String {
+pub(crate) fn trim_trailing_zeros(text: &str) -> String {
     let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
     while let Some(letter) = rest.next() {
         out.push(letter);
@@ -134,12 +134,12 @@ pub(crate) fn without_zeros(text: &str) -> String {
 }
 
 /// Microseconds of an interval, as PostgreSQL compares it: a month has 30 days, a day 24 hours.
-fn span(value: &Interval) -> i128 {
+fn interval_micros(value: &Interval) -> i128 {
     i128::from(value.time) + (i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day)) * DAY_US
 }
 
 /// Converts microseconds to an interval of whole days plus a time. Months are used only if the days overflow an `i32`.
-fn in_days(mut span: i128) -> Interval {
+fn interval_from_micros(mut span: i128) -> Interval {
     let [day, month] = [DAY_US, DAYS_OF_A_MONTH * DAY_US].map(|unit| {
         let count = (span / unit).clamp(i32::MIN.into(), i32::MAX.into());
         span -= count * unit;
@@ -151,8 +151,8 @@ fn in_days(mut span: i128) -> Interval {
 /// Appends the key encoding of a non-NULL value, of a type for which [`has`] is true.
 pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
     match value {
-        Value::Numeric(value) => numeric(value, out),
-        Value::Interval(value) => out.extend_from_slice(&(span(value) ^ i128::MIN).to_be_bytes()),
+        Value::Numeric(value) => encode_numeric(value, out),
+        Value::Interval(value) => out.extend_from_slice(&(interval_micros(value) ^ i128::MIN).to_be_bytes()),
         Value::Time(value) => out.extend_from_slice(&value.to_be_bytes()),
         // Order by the UTC time first, then by the zone.
         Value::TimeTz(value, zone) => {
@@ -160,7 +160,7 @@ pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
             out.extend_from_slice(&(moment ^ i64::MIN).to_be_bytes());
             out.extend_from_slice(&(zone ^ i32::MIN).to_be_bytes());
         }
-        Value::Text(value) => match base_type::below(oid) {
+        Value::Text(value) => match base_type::find_through_domains(oid) {
             Some((_, base)) => out.extend_from_slice((base.sort_key)(value)?.as_bytes()),
             None => out.extend_from_slice(value.trim_end_matches(' ').as_bytes()),
         },
@@ -175,7 +175,7 @@ pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
 
 /// Encodes a numeric as a class byte (sign or special value), the weight, each digit plus 1, and a zero terminator. For
 /// a negative number all bytes after the class are inverted.
-fn numeric(value: &Numeric, out: &mut Vec<u8>) {
+fn encode_numeric(value: &Numeric, out: &mut Vec<u8>) {
     let negative = match value.sign() {
         NumericSign::NegativeInfinity => return out.push(0),
         NumericSign::Infinity => return out.push(4),

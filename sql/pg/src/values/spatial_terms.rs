@@ -31,9 +31,9 @@ pub fn has(type_oid: u32) -> bool {
 
 /// Returns the index terms (search keys) of a point or a network address. NULL has none.
 pub fn of(value: &Value) -> BTreeSet<Vec<u8>> {
-    match (value, &numbers(value)[..]) {
-        (Value::Inet(address), _) => BTreeSet::from([network(address, address.bits, false)]),
-        (_, &[x, y]) => BTreeSet::from([coordinate(X, x), coordinate(Y, y)]),
+    match (value, &decode_coordinates(value)[..]) {
+        (Value::Inet(address), _) => BTreeSet::from([network_term(address, address.bits, false)]),
+        (_, &[x, y]) => BTreeSet::from([coordinate_term(X, x), coordinate_term(Y, y)]),
         _ => BTreeSet::new(),
     }
 }
@@ -52,15 +52,15 @@ pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
 /// [`serves`] is true. Returns `None` if the index cannot help.
 pub fn search(operator: &str, operand: &Value) -> Option<TermQuery> {
     if let Value::Inet(address) = operand {
-        return of_networks(operator, address);
+        return network_query(operator, address);
     }
-    let numbers = Some(numbers(operand)).filter(|all| all.iter().all(|number| number.is_finite()))?;
-    let rectangle = |x, y| TermQuery::All(vec![interval(X, x), interval(Y, y)]);
+    let numbers = Some(decode_coordinates(operand)).filter(|all| all.iter().all(|number| number.is_finite()))?;
+    let rectangle = |x, y| TermQuery::All(vec![coordinate_range_query(X, x), coordinate_range_query(Y, y)]);
     Some(match (operator, &numbers[..]) {
-        ("<<", &[x, _]) => interval(X, [f64::NEG_INFINITY, x]),
-        (">>", &[x, _]) => interval(X, [x, f64::INFINITY]),
-        ("<<|" | "<^", &[_, y]) => interval(Y, [f64::NEG_INFINITY, y]),
-        ("|>>" | ">^", &[_, y]) => interval(Y, [y, f64::INFINITY]),
+        ("<<", &[x, _]) => coordinate_range_query(X, [f64::NEG_INFINITY, x]),
+        (">>", &[x, _]) => coordinate_range_query(X, [x, f64::INFINITY]),
+        ("<<|" | "<^", &[_, y]) => coordinate_range_query(Y, [f64::NEG_INFINITY, y]),
+        ("|>>" | ">^", &[_, y]) => coordinate_range_query(Y, [y, f64::INFINITY]),
         ("~=", &[x, y]) => rectangle([x, x], [y, y]),
         ("<@", &[right, top, left, bottom]) => rectangle([left, right], [bottom, top]),
         ("<@", &[x, y, radius]) => {
@@ -72,26 +72,26 @@ pub fn search(operator: &str, operand: &Value) -> Option<TermQuery> {
 }
 
 /// Decodes the coordinates of a geometric value, which is held in its binary form.
-fn numbers(value: &Value) -> Vec<f64> {
+fn decode_coordinates(value: &Value) -> Vec<f64> {
     let Value::Bytea(bytes) = value else { return Vec::new() };
     bytes.as_chunks().0.iter().map(|number| f64::from_be_bytes(*number)).collect()
 }
 
 /// Returns the index term (search key) of one coordinate of a point. NaN may sort anywhere, because a NaN coordinate
 /// never matches a search, whose operand is always finite.
-fn coordinate(axis: u8, number: f64) -> Vec<u8> {
+fn coordinate_term(axis: u8, number: f64) -> Vec<u8> {
     let bits = if number < 0.0 { !number.to_bits() } else { number.to_bits() | 1 << 63 };
     [&[axis][..], &bits.to_be_bytes()].concat()
 }
 
-fn interval(axis: u8, [least, most]: [f64; 2]) -> TermQuery {
+fn coordinate_range_query(axis: u8, [least, most]: [f64; 2]) -> TermQuery {
     let margin = |number: f64| TOLERANCE + number.abs() * ROUNDING;
-    TermQuery::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
+    TermQuery::Between(coordinate_term(axis, least - margin(least)), coordinate_term(axis, most + margin(most)))
 }
 
 /// Returns the index term (search key) of the network given by the first `bits` bits of an address. With `is_last`,
 /// returns the greatest term within that network instead.
-fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
+fn network_term(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
     let bytes = (0_u8..).zip(address.bytes()).map(|(at, byte)| {
         let host = u8::MAX.checked_shr(bits.saturating_sub(8 * at).into()).unwrap_or(0);
         if is_last { byte | host } else { byte & !host }
@@ -99,11 +99,12 @@ fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
     [address.family.max_bits()].into_iter().chain(bytes).chain([if is_last { u8::MAX } else { bits }]).collect()
 }
 
-fn of_networks(operator: &str, address: &Inet) -> Option<TermQuery> {
-    let inner = || TermQuery::Between(network(address, address.bits, false), network(address, address.bits, true));
-    let outer = || (0..=address.bits).map(|bits| TermQuery::Term(network(address, bits, false)));
+fn network_query(operator: &str, address: &Inet) -> Option<TermQuery> {
+    let inner =
+        || TermQuery::Between(network_term(address, address.bits, false), network_term(address, address.bits, true));
+    let outer = || (0..=address.bits).map(|bits| TermQuery::Term(network_term(address, bits, false)));
     Some(match operator {
-        "=" => TermQuery::Term(network(address, address.bits, false)),
+        "=" => TermQuery::Term(network_term(address, address.bits, false)),
         "<<" | "<<=" => inner(),
         ">>" | ">>=" => TermQuery::Any(outer().collect()),
         "&&" => TermQuery::Any(outer().chain([inner()]).collect()),

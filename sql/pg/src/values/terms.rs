@@ -52,19 +52,24 @@ pub fn is_trigram_class(name: &str) -> bool {
     matches!(name, "gin_trgm_ops" | "gist_trgm_ops")
 }
 
-fn cut(parts: &[&[u8]]) -> Vec<u8> {
+fn truncated_term(parts: &[&[u8]]) -> Vec<u8> {
     parts.iter().copied().flatten().copied().take(MAX_TERM_BYTES).collect()
 }
 
 /// Returns the terms (keys) under which an inverted index stores a value. NULL has none.
 pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     Ok(match value {
-        Value::Text(text) if type_oid == oid::JSONB => of_json(&JsonTree::parse(text)?),
+        Value::Text(text) if type_oid == oid::JSONB => json_terms(&JsonTree::parse(text)?),
         Value::Text(text) => trigrams(text),
-        Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| cut(&[lexeme.word.as_bytes()])).collect(),
+        Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| truncated_term(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
             let element = rupg_analyze::types::element(rupg_func::base_type(type_oid));
-            array.values.iter().flatten().map(|value| Ok(cut(&[&io::send(element, value)?]))).collect::<Result<_>>()?
+            array
+                .values
+                .iter()
+                .flatten()
+                .map(|value| Ok(truncated_term(&[&io::send(element, value)?])))
+                .collect::<Result<_>>()?
         }
         _ => BTreeSet::new(),
     })
@@ -89,18 +94,18 @@ pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<TermQuery
     Some(match (operator, operand) {
         ("@>", _) => TermQuery::All(each(of(subject, operand).ok()?)),
         ("&&", Value::Array(_)) => TermQuery::Any(each(of(subject, operand).ok()?)),
-        ("?", Value::Text(key)) => TermQuery::Term(top_key(key)),
+        ("?", Value::Text(key)) => TermQuery::Term(top_level_key_term(key)),
         ("?|" | "?&", Value::Array(keys)) => {
             let terms = keys
                 .values
                 .iter()
                 .flatten()
-                .map(|key| if let Value::Text(key) = key { Some(top_key(key)) } else { None });
+                .map(|key| if let Value::Text(key) = key { Some(top_level_key_term(key)) } else { None });
             let terms = each(terms.collect::<Option<_>>()?);
             if operator == "?|" { TermQuery::Any(terms) } else { TermQuery::All(terms) }
         }
         ("@@", Value::TsQuery(items)) if subject == oid::TSVECTOR && items.len() <= MAX_QUERY_ITEMS => {
-            of_query(items, 0)
+            tsquery_to_term_query(items, 0)
         }
         // Trigrams consist only of letters and digits, so none contains a LIKE wildcard. Any matching text therefore
         // contains every trigram of the pattern.
@@ -119,13 +124,13 @@ pub fn is_exact_union(operand: &Value) -> bool {
     matches!(operand, Value::TsQuery(items) if (1..=MAX_QUERY_ITEMS).contains(&items.len()) && items.iter().all(is_plain))
 }
 
-fn top_key(key: &str) -> Vec<u8> {
-    cut(&[b"?", key.as_bytes()])
+fn top_level_key_term(key: &str) -> Vec<u8> {
+    truncated_term(&[b"?", key.as_bytes()])
 }
 
 /// Returns the inverted-index terms of a JSON document: each scalar with the path of keys that leads to it, and each
 /// top-level key. Paths omit array positions, because `@>` ignores them.
-fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
+fn json_terms(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
     let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
     while let Some((at, path)) = next.pop() {
         let scalar = match tree.item(at) {
@@ -134,14 +139,14 @@ fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
                 continue;
             }
             JsonItem::Object(fields) => {
-                terms.extend(fields.iter().filter(|_| path.is_empty()).map(|(key, _)| top_key(key)));
-                next.extend(fields.iter().map(|(key, field)| (*field, cut(&[&path, b".", key.as_bytes()]))));
+                terms.extend(fields.iter().filter(|_| path.is_empty()).map(|(key, _)| top_level_key_term(key)));
+                next.extend(fields.iter().map(|(key, field)| (*field, truncated_term(&[&path, b".", key.as_bytes()]))));
                 continue;
             }
-            JsonItem::String(text) if path.is_empty() => top_key(text),
-            JsonItem::String(text) => cut(&[&path, b"\"", text.as_bytes()]),
+            JsonItem::String(text) if path.is_empty() => top_level_key_term(text),
+            JsonItem::String(text) => truncated_term(&[&path, b"\"", text.as_bytes()]),
             JsonItem::Number | JsonItem::Bool(_) | JsonItem::Null => {
-                cut(&[&path, b"=", keys::without_zeros(tree.text(at)).as_bytes()])
+                truncated_term(&[&path, b"=", keys::trim_trailing_zeros(tree.text(at)).as_bytes()])
             }
         };
         terms.insert(scalar);
@@ -160,13 +165,14 @@ fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
 
 /// Converts the `tsquery` subtree rooted at `items[at]` to an index search. The items are in prefix order, with an
 /// operator's right operand directly after the operator.
-fn of_query(items: &[QueryItem], at: usize) -> TermQuery {
+fn tsquery_to_term_query(items: &[QueryItem], at: usize) -> TermQuery {
     match items.get(at) {
-        Some(QueryItem::Operand { word, prefix: true, .. }) => TermQuery::Prefix(cut(&[word.as_bytes()])),
-        Some(QueryItem::Operand { word, .. }) => TermQuery::Term(cut(&[word.as_bytes()])),
+        Some(QueryItem::Operand { word, prefix: true, .. }) => TermQuery::Prefix(truncated_term(&[word.as_bytes()])),
+        Some(QueryItem::Operand { word, .. }) => TermQuery::Term(truncated_term(&[word.as_bytes()])),
         Some(QueryItem::Operator { op: TSQUERY_NOT, .. }) | None => TermQuery::All(Vec::new()),
         Some(QueryItem::Operator { op, left, .. }) => {
-            let both = vec![of_query(items, at + 1), of_query(items, at + (*left).max(1) as usize)];
+            let both =
+                vec![tsquery_to_term_query(items, at + 1), tsquery_to_term_query(items, at + (*left).max(1) as usize)];
             if *op == TSQUERY_OR { TermQuery::Any(both) } else { TermQuery::All(both) }
         }
     }

@@ -66,7 +66,7 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
 /// The result of matching a scan's conditions to one index: the bounds on the index's leading columns.
 #[derive(Default)]
 pub(super) struct IndexMatch<'a> {
-    equal: Vec<KeyValues>,
+    equalities: Vec<KeyValues>,
     range: Vec<KeyBound>,
     is_by_label: bool,
     /// The conditions that the bounds come from.
@@ -79,7 +79,7 @@ pub(super) struct IndexMatch<'a> {
 }
 
 /// Returns whether `list` contains `expr` itself, compared by address.
-pub(super) fn contains(list: &[&Expr], expr: &Expr) -> bool {
+pub(super) fn contains_by_address(list: &[&Expr], expr: &Expr) -> bool {
     list.iter().any(|other| std::ptr::eq(*other, expr))
 }
 
@@ -98,7 +98,7 @@ impl<'a> IndexMatch<'a> {
         if !keys.is_empty() {
             this.add_bounds(keys, clauses);
         }
-        let has_null = this.equal.iter().any(|values| matches!(values, KeyValues::Null));
+        let has_null = this.equalities.iter().any(|values| matches!(values, KeyValues::Null));
         this.is_whole_key = index.is_unique && keys.is_empty() && !has_null;
         this
     }
@@ -108,8 +108,9 @@ impl<'a> IndexMatch<'a> {
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
         let (mut all, mut used) = (Vec::new(), self.used.clone());
-        for at in self.equal.len() + 1..end {
-            let open = Vec::from_iter(clauses.iter().filter(|clause| !contains(&used, clause.expr)).cloned());
+        for at in self.equalities.len() + 1..end {
+            let open =
+                Vec::from_iter(clauses.iter().filter(|clause| !contains_by_address(&used, clause.expr)).cloned());
             let mut later = IndexMatch::default();
             if !later.add_equality(&index.keys[at], &open) {
                 later.add_bounds(&index.keys[at..=at], &open);
@@ -122,7 +123,7 @@ impl<'a> IndexMatch<'a> {
 
     /// Returns whether the first index column is restricted by an equality, an IN list or IS NULL.
     pub fn has_equality(&self) -> bool {
-        !self.equal.is_empty()
+        !self.equalities.is_empty()
     }
 
     /// Converts a result of [`IndexMatch::of_later_keys`] to bounds on the single index column at position `at`. They
@@ -134,7 +135,7 @@ impl<'a> IndexMatch<'a> {
 
     /// If the index column `next`, which follows the columns with equalities, is an enum, makes the scan read one key
     /// range per enum label. The rows then come in enum order.
-    fn split_labels(&mut self, next: &IndexKey) {
+    fn split_by_enum_labels(&mut self, next: &IndexKey) {
         if let Some(labels) = next.key_type.labels.filter(|_| !self.is_by_label) {
             self.is_by_label = true;
             self.spans *= labels.len().max(1) as f64;
@@ -144,29 +145,30 @@ impl<'a> IndexMatch<'a> {
     /// Returns how many leading index columns can be read in enum order, should they be enums. Index keys hold an
     /// enum's label text, so enum order is only possible by scanning one key range per label.
     pub fn listed_keys(&self, index: &Index) -> usize {
-        let lists = self.equal.iter().filter(|values| !values.is_single()).count();
-        let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
+        let lists = self.equalities.iter().filter(|values| !values.is_single()).count();
+        let listed = if lists <= 1 { self.equalities.len() + 1 } else { 1 };
         listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
     }
 
     /// If `order` sorts by an enum, and that enum is the first index column without an equality, makes the scan read
     /// one key range per label. That yields enum order, as [`Index::presorted`] assumes.
     pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
-        if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
+        if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equalities.len())
             && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
         {
-            self.split_labels(next);
+            self.split_by_enum_labels(next);
         }
     }
 
     fn add_equality(&mut self, key: &IndexKey, clauses: &[IndexClause<'a>]) -> bool {
-        let candidates = clauses.iter().filter(|clause| !contains(&self.used, clause.expr)).filter_map(|clause| {
-            let predicate = clause.predicate.as_ref()?;
-            let is_list = predicate.is_list() || matches!(predicate.test, Test::IsNull(true));
-            (is_list && key.is_tested_by(predicate)).then_some((clause.expr, &predicate.test))
-        });
+        let candidates =
+            clauses.iter().filter(|clause| !contains_by_address(&self.used, clause.expr)).filter_map(|clause| {
+                let predicate = clause.predicate.as_ref()?;
+                let is_list = predicate.is_list() || matches!(predicate.test, Test::IsNull(true));
+                (is_list && key.is_tested_by(predicate)).then_some((clause.expr, &predicate.test))
+            });
         let Some((condition, test)) = candidates.min_by_key(|(_, test)| list_length(test) as u64) else { return false };
-        self.equal.push(match test {
+        self.equalities.push(match test {
             Test::Compare(_, value) => KeyValues::List(vec![scalar(value)]),
             Test::OneOf(values) => KeyValues::List(values.iter().copied().map(scalar).collect()),
             Test::ElementOf(array) => KeyValues::Elements(scalar(array)),
@@ -180,14 +182,14 @@ impl<'a> IndexMatch<'a> {
             }
             _ => key.key_type.is_exact(),
         };
-        self.note(condition, is_exact);
+        self.record_used_condition(condition, is_exact);
         true
     }
 
     fn add_bounds(&mut self, keys: &[IndexKey], clauses: &[IndexClause<'a>]) {
         clauses.iter().for_each(|clause| self.add_bound(keys, clause));
         if self.range.iter().any(|bound| matches!(bound, KeyBound::Compare(..))) {
-            self.split_labels(&keys[0]);
+            self.split_by_enum_labels(&keys[0]);
         }
     }
 
@@ -228,27 +230,27 @@ impl<'a> IndexMatch<'a> {
             _ => self.range.extend(row_bound(keys, clause).or_else(|| keyset_bound(&keys[0], clause))),
         }
         if self.range.len() > before {
-            self.note(clause.expr, is_exact);
+            self.record_used_condition(clause.expr, is_exact);
         }
     }
 
-    fn note(&mut self, condition: &'a Expr, is_exact: bool) {
+    fn record_used_condition(&mut self, condition: &'a Expr, is_exact: bool) {
         // If several IN lists combine into too many key ranges, the executor uses only the earlier ones. So conditions
         // from the second IN list on must stay in the scan's filter.
-        let lists = self.equal.iter().filter(|values| !values.is_single()).count();
+        let lists = self.equalities.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
         self.enforced.extend((is_exact && lists <= 1).then_some(condition));
     }
 
     /// Returns whether the bounds exclude no value, except perhaps NULL.
     pub fn is_unbounded(&self) -> bool {
-        self.equal.is_empty() && self.range.iter().all(|bound| matches!(bound, KeyBound::NotNull))
+        self.equalities.is_empty() && self.range.iter().all(|bound| matches!(bound, KeyBound::NotNull))
     }
 
     /// Returns whether the only bound is a pattern that is unknown until run time, as in `a LIKE $1`. If the pattern
     /// starts with a wildcard, the scan reads the whole index.
     pub fn may_be_unbounded(&self) -> bool {
-        self.equal.is_empty()
+        self.equalities.is_empty()
             && matches!(&self.range[..], [KeyBound::Prefix(_, pattern)] if pattern.expr().as_const().is_none())
     }
 
@@ -258,7 +260,7 @@ impl<'a> IndexMatch<'a> {
             prefix: index.prefix.clone(),
             shards: index.shards,
             columns: index.keys.iter().map(|key| key.key_type).collect(),
-            equal: self.equal,
+            equal: self.equalities,
             range: self.range,
             is_by_label: self.is_by_label,
             is_whole_key: self.is_whole_key,

@@ -28,7 +28,7 @@ pub(crate) struct Condition {
 
 /// The requirements on the plan of one relation.
 #[derive(Clone, Copy)]
-pub(crate) struct Request<'a> {
+pub(crate) struct PathRequest<'a> {
     /// The conditions that the relation's rows must satisfy.
     pub conditions: &'a [Rc<Condition>],
     /// The registers (column slots) that the nodes above read. The plan must output those that belong to the relation.
@@ -47,7 +47,10 @@ impl Condition {
     pub fn split(exprs: &[Expr], estimator: &Estimator) -> Vec<Rc<Self>> {
         let conjuncts = exprs.iter().flat_map(|expr| operands(BoolOp::And, expr));
         let conjuncts = conjuncts.filter(|expr| expr.as_const() != Some(&Value::Bool(true)));
-        conjuncts.flat_map(|expr| factor(expr, estimator)).map(|expr| Condition::new(expr, estimator)).collect()
+        conjuncts
+            .flat_map(|expr| factor_or_clause(expr, estimator))
+            .map(|expr| Condition::new(expr, estimator))
+            .collect()
     }
 
     pub fn expr(&self) -> &Expr {
@@ -81,7 +84,7 @@ impl Condition {
 }
 
 /// Factors common conjuncts out of an OR: `(a AND b) OR (a AND c)` becomes `a` and `b OR c`.
-fn factor(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
+fn factor_or_clause(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
     let mut arms = Vec::from_iter(operands(BoolOp::Or, expr).into_iter().map(|arm| operands(BoolOp::And, arm)));
     let is_among = |part: &Expr, all: &[&Expr]| all.iter().any(|other| is_same(part, other));
     let mut shared = arms.first().filter(|_| arms.len() > 1).cloned().unwrap_or_default();
@@ -100,7 +103,7 @@ fn factor(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
 }
 
 /// Returns the conditions in evaluation order, the cheapest first.
-pub(crate) fn in_test_order(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
+pub(crate) fn sort_by_cost(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
     let mut sorted = Vec::from_iter(conditions);
     sorted.sort_by_key(|condition| condition.calls());
     sorted.into_iter().map(|condition| condition.scalar.clone()).collect()
@@ -108,7 +111,7 @@ pub(crate) fn in_test_order(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
 
 /// Adds a Filter node for `conditions` above `input`, unless there are none. `columns` are the columns that `input`
 /// produces.
-pub(crate) fn filter(
+pub(crate) fn add_filter(
     input: Node,
     conditions: &[Rc<Condition>],
     columns: &BTreeSet<ColumnId>,
@@ -120,11 +123,11 @@ pub(crate) fn filter(
     let exprs = Vec::from_iter(conditions.iter().map(|condition| condition.expr()));
     let rows = input.estimate.rows * estimator.selectivity_for(&exprs, &|column| columns.contains(&column));
     let estimate = cost::per_row(input.estimate, conditions.iter().map(|condition| condition.cost).sum(), rows);
-    Node::new(NodeKind::Filter(Filter { input, conditions: in_test_order(conditions), is_one_time: false }), estimate)
+    Node::new(NodeKind::Filter(Filter { input, conditions: sort_by_cost(conditions), is_one_time: false }), estimate)
 }
 
 /// The plan of a relation that is known to be empty.
-pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &PathGoal) -> Path {
+pub(crate) fn empty_path(columns: impl IntoIterator<Item = ColumnId>, goal: &PathGoal) -> Path {
     let values = Values { columns: columns.into_iter().collect(), rows: Vec::new() };
     Path { node: Node::new(NodeKind::Values(values), Estimate::default()), presorted: goal.order.len() }
 }
@@ -141,7 +144,7 @@ impl PathGoal {
                 // An incremental sort returns its first row only after reading the whole first group.
                 let sorted =
                     BTreeSet::from_iter(self.order[..presorted].iter().flat_map(|(expr, _)| estimator.columns(expr)));
-                let first_group = estimate.rows / estimator.combinations(sorted, f64::INFINITY);
+                let first_group = estimate.rows / estimator.distinct_combinations(sorted, f64::INFINITY);
                 return cost::for_rows(cost::incremental_sort(estimate), self.rows.map(|rows| rows + first_group));
             }
         };

@@ -22,9 +22,8 @@ use pg::{
 use table::statistics::{LEAST_ROWS, object::objects_of};
 
 use super::{
-    AccessCatalog, Condition, Path, Request, TableRelation,
+    AccessCatalog, Condition, Path, PathRequest, TableRelation, empty_path,
     index::register,
-    no_rows,
     scan::{StoredTable, extended_estimate},
 };
 use crate::{
@@ -36,26 +35,26 @@ use crate::{
 };
 
 /// Plans one table of FROM. The join search may call it repeatedly, with different conditions.
-pub(crate) struct TableAccess {
-    hierarchy: Hierarchy,
-    root: Member,
+pub(crate) struct TablePlanner {
+    shared_properties: SharedScanProperties,
+    root: InheritanceNode,
 }
 
 /// The properties shared by all partitions or inheritance children of the table.
-struct Hierarchy {
+struct SharedScanProperties {
     relation: TableRelation,
     /// The conditions from row-level security and security barrier views: one non-empty list per security level, in the
     /// order in which they must be tested.
-    security: Vec<Vec<Rc<Condition>>>,
+    security_conditions: Vec<Vec<Rc<Condition>>>,
     /// Whether this table is part of a join with a table of at least [`LEAST_ROWS`] rows. If not, the automatically
     /// collected statistics of a small table are ignored.
     is_beside_large_table: bool,
 }
 
-enum Member {
+enum InheritanceNode {
     Stored(StoredTable),
     /// A table and all tables that inherit from it.
-    Inherited(Vec<Member>),
+    Inherited(Vec<InheritanceNode>),
     Partitioned(Partitions),
 }
 
@@ -64,10 +63,10 @@ struct Partitions {
     /// The partition key expressions, rewritten to read the scan's registers (value slots).
     keys: Vec<Expr>,
     /// The partitions that some plan has needed so far, by their positions in `bounds`.
-    members: BTreeMap<usize, Member>,
+    members: BTreeMap<usize, InheritanceNode>,
 }
 
-impl TableAccess {
+impl TablePlanner {
     /// Prepares a table for planning. Automatically collected statistics of a small table are ignored, unless
     /// `is_beside_large_table` says that the join also includes a large table.
     pub fn new(
@@ -79,24 +78,24 @@ impl TableAccess {
         let levels =
             relation.security.iter().map(|level| Condition::split(std::slice::from_ref(level), catalog.estimator()));
         let security = levels.filter(|level| !level.is_empty()).collect();
-        let hierarchy = Hierarchy { relation, security, is_beside_large_table };
+        let hierarchy = SharedScanProperties { relation, security_conditions: security, is_beside_large_table };
         let TableRelation { table, only, .. } = &hierarchy.relation;
         let root = match table.family.partitioned_by {
-            Some(_) if *only => Member::Inherited(Vec::new()),
+            Some(_) if *only => InheritanceNode::Inherited(Vec::new()),
             None if !only && !table.family.children.is_empty() => {
                 let mut members = Vec::new();
                 for oid in catalog.names().family(oid_of(table.id)) {
                     let table = catalog.table(oid)?;
-                    members.push(hierarchy.member(catalog, table)?);
+                    members.push(hierarchy.prepare_member(catalog, table)?);
                 }
-                Member::Inherited(members)
+                InheritanceNode::Inherited(members)
             }
-            _ => hierarchy.member(catalog, Arc::clone(table))?,
+            _ => hierarchy.prepare_member(catalog, Arc::clone(table))?,
         };
         let columns = &hierarchy.relation.columns;
         // Group counts come from the statistics objects of the table that the statement names.
         let extended = match &root {
-            Member::Stored(stored) => stored.estimate.extended.clone(),
+            InheritanceNode::Stored(stored) => stored.estimate.extended.clone(),
             _ if objects_of(catalog.snapshot(), table.id).next().is_none() => None,
             _ => catalog
                 .statistics(table)
@@ -105,23 +104,23 @@ impl TableAccess {
         if let (Some((first, _)), Some(extended)) = (columns.first(), extended) {
             catalog.estimator().add_extended(*first, extended);
         }
-        Ok(TableAccess { hierarchy, root })
+        Ok(TablePlanner { shared_properties: hierarchy, root })
     }
 
     /// Returns whether at most one row satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
-        matches!(&self.root, Member::Stored(table) if table.is_unique_for(predicates))
+        matches!(&self.root, InheritanceNode::Stored(table) if table.is_unique_for(predicates))
     }
 
-    pub fn plan(&mut self, catalog: &mut dyn AccessCatalog, request: Request) -> SqlResult<Path> {
-        self.hierarchy.plan(catalog, &mut self.root, request)
+    pub fn plan(&mut self, catalog: &mut dyn AccessCatalog, request: PathRequest) -> SqlResult<Path> {
+        self.shared_properties.plan(catalog, &mut self.root, request)
     }
 }
 
-impl Hierarchy {
+impl SharedScanProperties {
     /// Prepares a partition or inheritance child for planning. Its columns are matched to the parent's by name, because
     /// their positions may differ.
-    fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
+    fn prepare_member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<InheritanceNode> {
         let (named_table, mut columns) = (&self.relation.table, self.relation.columns.clone());
         for (_, source) in columns.iter_mut().filter(|_| table.id != named_table.id) {
             if let ScanColumn::Column(at) = source {
@@ -133,7 +132,7 @@ impl Hierarchy {
             let statistics = catalog.statistics(&table).filter(|candidate| {
                 self.is_beside_large_table || !candidate.summary.automatic || candidate.summary.rows >= LEAST_ROWS
             });
-            return Ok(Member::Stored(StoredTable::new(catalog, table, columns, statistics)));
+            return Ok(InheritanceNode::Stored(StoredTable::new(catalog, table, columns, statistics)));
         }
         let bounds = PartitionBounds::of(catalog.names(), oid_of(table.id))?;
         let bounds = bounds.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))?;
@@ -148,18 +147,25 @@ impl Hierarchy {
                 false
             });
         }
-        Ok(Member::Partitioned(Partitions { bounds: Arc::new(bounds), keys, members: BTreeMap::new() }))
+        Ok(InheritanceNode::Partitioned(Partitions { bounds: Arc::new(bounds), keys, members: BTreeMap::new() }))
     }
 
-    fn plan(&self, catalog: &mut dyn AccessCatalog, member: &mut Member, request: Request) -> SqlResult<Path> {
+    fn plan(
+        &self,
+        catalog: &mut dyn AccessCatalog,
+        member: &mut InheritanceNode,
+        request: PathRequest,
+    ) -> SqlResult<Path> {
         catalog.check_interrupts()?;
         match member {
-            Member::Stored(table) => Ok(table.plan(catalog, &self.relation, &self.security, request)),
-            Member::Inherited(members) => {
+            InheritanceNode::Stored(table) => {
+                Ok(table.plan(catalog, &self.relation, &self.security_conditions, request))
+            }
+            InheritanceNode::Inherited(members) => {
                 let paths = members.iter_mut().map(|member| self.plan(catalog, member, request));
                 Ok(self.append(paths.collect::<SqlResult<_>>()?, None, false, request))
             }
-            Member::Partitioned(partitions) => self.plan_partitions(catalog, partitions, request),
+            InheritanceNode::Partitioned(partitions) => self.plan_partitions(catalog, partitions, request),
         }
     }
 
@@ -167,11 +173,15 @@ impl Hierarchy {
         &self,
         catalog: &mut dyn AccessCatalog,
         partitions: &mut Partitions,
-        request: Request,
+        request: PathRequest,
     ) -> SqlResult<Path> {
         let Partitions { bounds, keys, members } = partitions;
-        let conditions =
-            self.security.iter().flatten().chain(request.conditions).filter(|condition| !condition.is_volatile);
+        let conditions = self
+            .security_conditions
+            .iter()
+            .flatten()
+            .chain(request.conditions)
+            .filter(|condition| !condition.is_volatile);
         let reads_row = |expr: &Expr| {
             catalog.estimator().reads(expr, |id| self.relation.columns.iter().any(|column| column.0 == id))
         };
@@ -179,7 +189,7 @@ impl Hierarchy {
             .flat_map(|condition| pruning_steps(condition.expr(), (&keys[..], &bounds.collators[..]), &reads_row))
             .collect();
         let mut pruning = Pruning { bounds: Arc::clone(bounds), steps, branches: Vec::new() };
-        pruning.branches = pruning.by_constants()?;
+        pruning.branches = pruning.prune_by_constants()?;
         let key_order = request.goal.order.first().filter(|(expr, order)| {
             let is_key = is_same(expr, &keys[0]) && order_class(expr.ty) == order_class(keys[0].ty);
             is_key
@@ -196,7 +206,7 @@ impl Hierarchy {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(place) => {
                     let table = catalog.table(bounds.partitions[at])?;
-                    place.insert(self.member(catalog, table)?)
+                    place.insert(self.prepare_member(catalog, table)?)
                 }
             };
             paths.push(self.plan(catalog, member, request)?);
@@ -208,14 +218,14 @@ impl Hierarchy {
 
     /// Combines the paths of the partitions or children in an Append node. `is_in_order` means that the partitions are
     /// listed in the wanted sort order, so their rows can be concatenated instead of merged.
-    fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
+    fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: PathRequest) -> Path {
         let mut columns =
             Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));
         if paths.len() <= 1 {
-            return paths.pop().unwrap_or_else(|| no_rows(columns, request.goal));
+            return paths.pop().unwrap_or_else(|| empty_path(columns, request.goal));
         }
         let mut merge_keys = request.goal.sort_keys(request.needed);
-        if let Some(key) = share_distance(&mut paths) {
+        if let Some(key) = add_distance_key(&mut paths) {
             columns.push(key.column);
             merge_keys = vec![key];
         }
@@ -231,7 +241,7 @@ impl Hierarchy {
         if is_in_order {
             merge_keys.clear();
         }
-        let share = pruning.as_ref().map_or(1.0, surviving_share);
+        let share = pruning.as_ref().map_or(1.0, unpruned_fraction);
         let sum =
             |part: fn(&Estimate) -> f64| share * branches.iter().map(|branch| part(&branch.node.estimate)).sum::<f64>();
         let (first, total) = (branches[0].node.estimate, sum(|estimate| estimate.total));
@@ -247,7 +257,7 @@ impl Hierarchy {
 
 /// If some of `paths` search a vector index, makes the others compute the same distance, and returns it as the key by
 /// which to merge them.
-fn share_distance(paths: &mut [Path]) -> Option<SortKey> {
+fn add_distance_key(paths: &mut [Path]) -> Option<SortKey> {
     let distance = paths.iter().find_map(|path| path.node.distance_key())?.clone();
     for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none()) {
         let (input, columns) = (path.node.clone(), vec![(distance.column, Scalar::new(distance.expr.clone()))]);
@@ -257,7 +267,7 @@ fn share_distance(paths: &mut [Path]) -> Option<SortKey> {
 }
 
 /// Returns the expected fraction of branches that survive run-time pruning.
-fn surviving_share(pruning: &Pruning) -> f64 {
+fn unpruned_fraction(pruning: &Pruning) -> f64 {
     let has = |is_wanted: fn(Strategy) -> bool| {
         pruning.steps.iter().any(|step| match step {
             PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => is_wanted(*strategy),
@@ -276,7 +286,7 @@ type PartitionKeys<'a> = (&'a [Expr], &'a [Option<Collator>]);
 
 /// Returns whether `predicate` tests the partition key `key` in the order of the partitions, which is that of
 /// `collator`. Texts with equal bytes are equal in any order.
-fn is_about_key(predicate: &Predicate, key: &Expr, collator: Option<Collator>) -> bool {
+fn tests_partition_key(predicate: &Predicate, key: &Expr, collator: Option<Collator>) -> bool {
     match Collator::of_key(predicate.subject) {
         Some((texts, key_collator)) => {
             Some(key_collator) == collator && is_same(texts, key) && order_class(texts.ty) == order_class(key.ty)
@@ -300,7 +310,7 @@ fn pruning_steps(condition: &Expr, keys: PartitionKeys, reads_row: &dyn Fn(&Expr
         return if arms.iter().any(Vec::is_empty) { Vec::new() } else { vec![PruningStep::Or(arms)] };
     }
     let Some(predicate) = Predicate::of(condition, reads_row) else { return Vec::new() };
-    let is_tested = |(key, collator): (&Expr, &Option<Collator>)| is_about_key(&predicate, key, *collator);
+    let is_tested = |(key, collator): (&Expr, &Option<Collator>)| tests_partition_key(&predicate, key, *collator);
     let Some(key) = keys.0.iter().zip(keys.1).position(is_tested) else { return Vec::new() };
     let compare = |strategy, value: &Expr| vec![PruningStep::Compare(key, strategy, Scalar::new(value.clone()))];
     match predicate.test {

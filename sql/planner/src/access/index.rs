@@ -72,17 +72,19 @@ impl IndexKey {
     /// `class` (see `order_class`).
     pub fn has(&self, subject: &Expr, class: u32) -> bool {
         match self.key_type.encoding.collator {
-            None => self.has_values(subject, class),
-            Some(_) => Collator::of_key(subject).is_some_and(|(texts, collator)| self.is_collated(texts, collator)),
+            None => self.supports_equality_on(subject, class),
+            Some(_) => {
+                Collator::of_key(subject).is_some_and(|(texts, collator)| self.matches_collated(texts, collator))
+            }
         }
     }
 
     /// Returns whether this index key holds `subject` in the order of `collator`.
-    fn is_collated(&self, subject: &Expr, collator: Collator) -> bool {
-        self.key_type.encoding.collator == Some(collator) && self.has_values(subject, order_class(subject.ty))
+    fn matches_collated(&self, subject: &Expr, collator: Collator) -> bool {
+        self.key_type.encoding.collator == Some(collator) && self.supports_equality_on(subject, order_class(subject.ty))
     }
 
-    fn has_values(&self, subject: &Expr, class: u32) -> bool {
+    fn supports_equality_on(&self, subject: &Expr, class: u32) -> bool {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
             && self.key_type.has_equality()
@@ -95,7 +97,7 @@ impl IndexKey {
             // Under a deterministic collation, equality does not depend on the order.
             _ if predicate.is_list()
                 && !self.key_type.encoding.merges_texts()
-                && self.has_values(predicate.subject, predicate.class) =>
+                && self.supports_equality_on(predicate.subject, predicate.class) =>
             {
                 true
             }
@@ -113,7 +115,7 @@ pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnI
 
 /// Returns the table's usable indexes as two lists: the ordered ones, starting with the primary key, and the inverted
 /// ones.
-pub(super) fn of_table(
+pub(super) fn usable_indexes(
     table: &Table,
     columns: &[(ColumnId, ScanColumn)],
     runtime: &Runtime,
@@ -164,8 +166,8 @@ pub(super) fn of_table(
             continue;
         }
         let Some(definition) = codec.definition() else { continue };
-        let keys = Vec::from_iter(definition.keys.iter().map(|key| over_registers(key, columns)));
-        let predicate = definition.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
+        let keys = Vec::from_iter(definition.keys.iter().map(|key| bind_to_registers(key, columns)));
+        let predicate = definition.predicate.as_ref().map(|predicate| bind_to_registers(predicate, columns));
         if definition.inverted {
             let terms = definition.terms.clone();
             inverted.push(InvertedIndex { codec, keys, terms, predicate });
@@ -189,7 +191,7 @@ fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &
 }
 
 /// Rewrites a stored index expression, which refers to columns by position, to read the relation's registers.
-pub(super) fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
+pub(super) fn bind_to_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
     let mut expr = stored.clone();
     expr.each_mut(0, &mut |expr, _| {
         if let Some(at) = as_column(expr) {
@@ -276,7 +278,7 @@ impl Index {
             let has_order = key.key_type.has_ranges() || (at < listed_keys && key.key_type.labels.is_some());
             let is_key = ordering
                 .collator
-                .map_or_else(|| key.has(expr, order_class(expr.ty)), |collator| key.is_collated(expr, collator));
+                .map_or_else(|| key.has(expr, order_class(expr.ty)), |collator| key.matches_collated(expr, collator));
             if !(is_key && has_order)
                 || (encoding.descending != ordering.descending) != is_backward
                 || (has_nulls(key) && (encoding.nulls_first != ordering.nulls_first) != is_backward)

@@ -12,7 +12,7 @@ use pg::{
 use table::codec::TermKind;
 
 use super::{
-    bounds::{IndexClause, IndexMatch, contains},
+    bounds::{IndexClause, IndexMatch, contains_by_address},
     index::{Index, InvertedIndex},
     scan::ScanPlanner,
 };
@@ -32,12 +32,12 @@ pub(super) struct KeySetPath<'a> {
     /// The estimated cost of collecting the row keys from the indexes, in microseconds. It excludes the first network
     /// round trip.
     pub cost: f64,
-    used: Vec<&'a Expr>,
+    used_conditions: Vec<&'a Expr>,
 }
 
 impl<'a> ScanPlanner<'a> {
     /// Returns the cheapest index combination (bitmap scan) that finds all wanted rows; `None` if no index applies.
-    pub(super) fn key_set(&self) -> Option<KeySetPath<'a>> {
+    pub(super) fn cheapest_key_set(&self) -> Option<KeySetPath<'a>> {
         self.intersection(&self.clauses, &[])
     }
 
@@ -45,13 +45,14 @@ impl<'a> ScanPlanner<'a> {
     /// `around` has the conditions outside that OR, which may narrow the index bounds further.
     fn intersection(&self, clauses: &[IndexClause<'a>], around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
         let all = [clauses, around].concat();
-        let mut parts = Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.by_index(index, &all)));
-        parts.retain(|part| clauses.iter().any(|clause| contains(&part.used, clause.expr)));
+        let mut parts =
+            Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.ordered_index_path(index, &all)));
+        parts.retain(|part| clauses.iter().any(|clause| contains_by_address(&part.used_conditions, clause.expr)));
         for clause in clauses {
             let inverted = self.table.inverted.iter().filter(|index| self.has_all_rows(index.predicate.as_ref(), &all));
-            parts.extend(inverted.filter_map(|index| self.by_terms(index, clause)));
-            parts.extend(self.by_ctid(clause).or_else(|| self.union(clause, &all)));
-            parts.extend(self.by_row_key(clause));
+            parts.extend(inverted.filter_map(|index| self.inverted_index_path(index, clause)));
+            parts.extend(self.ctid_path(clause).or_else(|| self.union(clause, &all)));
+            parts.extend(self.current_of_path(clause));
         }
         let total = |part: &KeySetPath| part.cost + part.rows * self.fetch_cost();
         parts.sort_by(|left, right| total(left).total_cmp(&total(right)));
@@ -62,12 +63,19 @@ impl<'a> ScanPlanner<'a> {
             // guesses, and the executor finds out which one matches fewer rows.
             let are_searches = matches!((&merged.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
             let pays = are_searches || cost + rows * self.fetch_cost() < total(&merged);
-            if !pays || part.used.iter().any(|condition| contains(&merged.used, condition)) {
+            if !pays
+                || part.used_conditions.iter().any(|condition| contains_by_address(&merged.used_conditions, condition))
+            {
                 return merged;
             }
             let mut sets = if let KeySet::And(sets) = merged.set { sets } else { vec![merged.set] };
             sets.push(part.set);
-            KeySetPath { set: KeySet::And(sets), rows, cost, used: [merged.used, part.used].concat() }
+            KeySetPath {
+                set: KeySet::And(sets),
+                rows,
+                cost,
+                used_conditions: [merged.used_conditions, part.used_conditions].concat(),
+            }
         })
     }
 
@@ -87,20 +95,25 @@ impl<'a> ScanPlanner<'a> {
             set: KeySet::Or(sets),
             rows: self.table.estimate.rows.min(rows),
             cost,
-            used: vec![clause.expr],
+            used_conditions: vec![clause.expr],
         })
     }
 
-    fn by_index(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
+    fn ordered_index_path(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
         let found = IndexMatch::new(index, clauses);
         if found.used.is_empty() || !self.has_all_rows(index.predicate.as_ref(), clauses) {
             return None;
         }
         let ((rows, cost), used) = (self.entries(index, &found), found.used.clone());
-        Some(KeySetPath { set: KeySet::Index(found.into_bounds(index)), rows, cost: cost + rows * HASH_BUILD, used })
+        Some(KeySetPath {
+            set: KeySet::Index(found.into_bounds(index)),
+            rows,
+            cost: cost + rows * HASH_BUILD,
+            used_conditions: used,
+        })
     }
 
-    fn by_terms(&self, index: &InvertedIndex, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+    fn inverted_index_path(&self, index: &InvertedIndex, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         let (operator, operand) = match predicate.test {
             Test::Operator(name, operand) => (name, operand),
@@ -127,19 +140,19 @@ impl<'a> ScanPlanner<'a> {
         };
         let rows = self.rows_for(&[clause.expr]);
         let cost = TERMS * (SEEK + rows * (SCAN_ROW + HASH_BUILD));
-        Some(KeySetPath { set: KeySet::Terms(search), rows, cost, used: vec![clause.expr] })
+        Some(KeySetPath { set: KeySet::Terms(search), rows, cost, used_conditions: vec![clause.expr] })
     }
 
     /// Matches the condition that WHERE CURRENT OF has become.
-    fn by_row_key(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+    fn current_of_path(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         let Test::Compare(Strategy::Equal, key) = predicate.test else { return None };
         let is_row_key = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::RowKey));
         let set = is_row_key.then(|| KeySet::RowKey(Scalar::new(key.clone())))?;
-        Some(KeySetPath { set, rows: 1.0, cost: 0.0, used: vec![clause.expr] })
+        Some(KeySetPath { set, rows: 1.0, cost: 0.0, used_conditions: vec![clause.expr] })
     }
 
-    fn by_ctid(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+    fn ctid_path(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
@@ -159,6 +172,6 @@ impl<'a> ScanPlanner<'a> {
             Test::OneOf(values) if is_exact => KeySet::Or(values.iter().copied().map(one).collect()),
             _ => return None,
         };
-        Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used: vec![clause.expr] })
+        Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used_conditions: vec![clause.expr] })
     }
 }

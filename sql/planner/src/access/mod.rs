@@ -19,6 +19,6 @@ mod relation;
 mod scan;
 pub(crate) mod system;
 
-pub(crate) use condition::{Condition, Request, filter, in_test_order, no_rows};
-pub(crate) use hierarchy::TableAccess;
+pub(crate) use condition::{Condition, PathRequest, add_filter, empty_path, sort_by_cost};
+pub(crate) use hierarchy::TablePlanner;
 pub use relation::{AccessCatalog, Path, PathGoal, TableRelation};

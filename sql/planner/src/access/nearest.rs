@@ -10,7 +10,7 @@ use pg::{
 };
 use table::write::expression_indexes;
 
-use super::{Condition, PathGoal, index::over_registers, scan::ScanPlanner};
+use super::{Condition, PathGoal, index::bind_to_registers, scan::ScanPlanner};
 use crate::{
     cost::ROUND_TRIP,
     plan::{Access, ColumnId, Estimate, NearestScan, Scalar},
@@ -40,8 +40,8 @@ impl ScanPlanner<'_> {
             let definition =
                 index.vector().filter(|vector_index| vector_index.metric == metric && vector_index.serves(query.ty))?;
             let stored = index.definition().filter(|_| index.descriptor.public)?;
-            let predicate = stored.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
-            if !is_same(&over_registers(stored.keys.first()?, columns), key)
+            let predicate = stored.predicate.as_ref().map(|predicate| bind_to_registers(predicate, columns));
+            if !is_same(&bind_to_registers(stored.keys.first()?, columns), key)
                 || !self.has_all_rows(predicate.as_ref(), &[])
             {
                 return None;
@@ -66,7 +66,10 @@ impl ScanPlanner<'_> {
         let scalar = |condition: &&Condition| {
             let mut expr = condition.expr().clone();
             scan.distance.reuse_in(&mut expr);
-            if !condition.is_volatile && !self.reads_row(&expr) && rises(&expr, scan.distance.column) == Some(false) {
+            if !condition.is_volatile
+                && !self.reads_row(&expr)
+                && increases_with_distance(&expr, scan.distance.column) == Some(false)
+            {
                 scan.bounds.push(Scalar::new(expr.clone()));
             }
             Scalar::new(expr)
@@ -77,7 +80,7 @@ impl ScanPlanner<'_> {
 
 /// Returns whether a number or a comparison rises or falls with `distance`, where true is above false. `None` if that
 /// is unknown. The accepted operators cannot fail because of a distance, so they reveal nothing about hidden rows.
-fn rises(expr: &Expr, distance: ColumnId) -> Option<bool> {
+fn increases_with_distance(expr: &Expr, distance: ColumnId) -> Option<bool> {
     let ExprKind::Func(call) = &expr.kind else { return (as_column(expr) == Some(distance)).then_some(true) };
     let is_fixed = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part).filter(|id| *id == distance)).is_none();
     let (operand, constant, is_left) = match &call.args[..] {
@@ -86,7 +89,7 @@ fn rises(expr: &Expr, distance: ColumnId) -> Option<bool> {
         [other, operand] if is_fixed(other) => (operand, other.as_const(), false),
         _ => return None,
     };
-    let operand_rises = rises(operand, distance).filter(|_| operand.ty == oid::FLOAT8)?;
+    let operand_rises = increases_with_distance(operand, distance).filter(|_| operand.ty == oid::FLOAT8)?;
     let follows_operand = match (tree::operator(call.oid)?, constant) {
         ("+", _) => true,
         ("-" | ">" | ">=", _) => is_left,

@@ -16,8 +16,8 @@ use table::{
 };
 
 use super::{
-    AccessCatalog, Condition, Path, Request, TableRelation,
-    bounds::{IndexClause, IndexMatch, contains},
+    AccessCatalog, Condition, Path, PathRequest, TableRelation,
+    bounds::{IndexClause, IndexMatch, contains_by_address},
     index::{self, Index, IndexOrder, InvertedIndex},
     nearest,
 };
@@ -56,7 +56,7 @@ pub(super) struct StoredTable {
 pub(super) struct ScanPlanner<'a> {
     pub table: &'a StoredTable,
     catalog: &'a dyn AccessCatalog,
-    request: Request<'a>,
+    request: PathRequest<'a>,
     /// All conditions, in the order in which they are tested.
     conditions: Vec<&'a Condition>,
     /// The conditions that an index may enforce.
@@ -67,7 +67,7 @@ pub(super) struct ScanPlanner<'a> {
     may_sample: bool,
 }
 
-struct Candidate<'a> {
+struct ScanCandidate<'a> {
     access: Access,
     filter: Vec<&'a Condition>,
     estimate: Estimate,
@@ -81,7 +81,7 @@ impl StoredTable {
         columns: Vec<(ColumnId, ScanColumn)>,
         statistics: Option<Arc<TableStatistics>>,
     ) -> Self {
-        let (mut indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
+        let (mut indexes, inverted) = index::usable_indexes(&table, &columns, catalog.runtime());
         indexes.iter_mut().for_each(|index| index.has_dead_rows = catalog.has_dead_rows());
         let extended =
             statistics.as_ref().and_then(|statistics| extended_estimate(catalog, &table, statistics, &columns, false));
@@ -106,7 +106,7 @@ impl StoredTable {
         catalog: &mut dyn AccessCatalog,
         relation: &TableRelation,
         security: &[Vec<Rc<Condition>>],
-        request: Request,
+        request: PathRequest,
     ) -> Path {
         let mut planner = ScanPlanner::new(self, catalog, security, request);
         let mut indexes = &self.indexes[..];
@@ -120,24 +120,24 @@ impl StoredTable {
             planner.clauses.clear();
             indexes = &indexes[..1];
         }
-        let mut best = planner.cheapest(indexes);
+        let mut best = planner.cheapest_scan(indexes);
         if relation.sample.is_none() {
-            best = planner.in_table_order(planner.or_nearest(best));
+            best = planner.restore_table_order(planner.try_vector_scan(best));
         }
-        let Candidate { mut access, filter, mut estimate, order } = best;
-        estimate.width = catalog.estimator().width(planner.columns(&[]).map(|(id, _)| id));
+        let ScanCandidate { mut access, filter, mut estimate, order } = best;
+        estimate.width = catalog.estimator().width(planner.needed_columns(&[]).map(|(id, _)| id));
         let scan = Scan {
             table: Arc::clone(&self.table),
             alias: relation.alias.clone(),
-            columns: planner.columns(&filter).collect(),
-            depends_on_values: planner.depends_on_values(&access),
+            columns: planner.needed_columns(&filter).collect(),
+            depends_on_values: planner.needs_parameter_values(&access),
             filter: planner.filter_of(&mut access, &filter),
             access,
             sample: relation.sample.clone(),
         };
         let mut node = Node::new(NodeKind::Scan(scan), estimate);
         if let Some(characters) = order.kept_characters {
-            node = sort_long_texts(catalog, node, &request.goal.order[..order.keys], characters);
+            node = add_text_prefix_sort(catalog, node, &request.goal.order[..order.keys], characters);
         }
         Path { node, presorted: order.keys }
     }
@@ -158,12 +158,12 @@ pub(super) fn extended_estimate(
     let objects = statistics.objects(table, catalog.snapshot(), inherited);
     // Decoding the objects may have switched the thread-local catalog of types.
     catalog.runtime().activate();
-    ExtendedEstimate::new(objects, &|key| index::over_registers(key, columns)).map(Rc::new)
+    ExtendedEstimate::new(objects, &|key| index::bind_to_registers(key, columns)).map(Rc::new)
 }
 
 /// Adds an incremental sort above an index scan whose last sort key is a text. It is needed because the index orders
 /// that text only by its first `kept_characters` characters.
-fn sort_long_texts(
+fn add_text_prefix_sort(
     catalog: &mut dyn AccessCatalog,
     input: Node,
     order: &[(Expr, SortOrder)],
@@ -185,7 +185,7 @@ impl<'a> ScanPlanner<'a> {
         table: &'a StoredTable,
         catalog: &'a dyn AccessCatalog,
         security: &'a [Vec<Rc<Condition>>],
-        request: Request<'a>,
+        request: PathRequest<'a>,
     ) -> Self {
         let reads_row = |expr: &Expr| table.estimate.is_read_by(expr, catalog.estimator());
         let (mut ranked, mut clauses) = (Vec::new(), Vec::new());
@@ -253,7 +253,7 @@ impl<'a> ScanPlanner<'a> {
     }
 
     /// Returns the columns that a scan with this filter must decode.
-    fn columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
+    fn needed_columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
         let is_read = move |id: &ColumnId| {
             self.request.needed.contains(id) || filter.iter().any(|condition| condition.columns.contains(id))
         };
@@ -262,7 +262,7 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns whether `access` scans a large table without an index equality, although knowing the parameter values
     /// might allow one. A generic plan is then risky; see [`Scan::depends_on_values`].
-    fn depends_on_values(&self, access: &Access) -> bool {
+    fn needs_parameter_values(&self, access: &Access) -> bool {
         let has_index = |clause: &IndexClause| {
             let Some(list_predicate) =
                 clause.predicate.as_ref().filter(|candidate| candidate.is_list() && has_parameter(clause.expr))
@@ -283,17 +283,20 @@ impl<'a> ScanPlanner<'a> {
     }
 
     /// Returns the cheapest scan over `indexes`, whose first element must be the primary key.
-    fn cheapest(&self, indexes: &[Index]) -> Candidate<'a> {
+    fn cheapest_scan(&self, indexes: &[Index]) -> ScanCandidate<'a> {
         let is_single_row =
-            |candidate: &Candidate| matches!(&candidate.access, Access::Index(scan) if scan.bounds.is_single_row());
+            |candidate: &ScanCandidate| matches!(&candidate.access, Access::Index(scan) if scan.bounds.is_single_row());
         let primary = self.index_scan(&indexes[0], IndexMatch::new(&indexes[0], &self.clauses));
         if is_single_row(&primary) {
             return primary;
         }
         // A lookup by a unique key wins, whatever the statistics say about other conditions.
-        let rank = |candidate: &Candidate| {
+        let rank = |candidate: &ScanCandidate| {
             let cost = self.request.goal.cost(candidate.estimate, candidate.order.keys, self.catalog.estimator());
-            (!is_single_row(candidate), if self.refines(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost })
+            (
+                !is_single_row(candidate),
+                if self.is_preferred_to_primary(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost },
+            )
         };
         let others = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).chain(self.key_set_scan());
         let best = others.reduce(|best, other| if rank(&other) < rank(&best) { other } else { best });
@@ -301,7 +304,7 @@ impl<'a> ScanPlanner<'a> {
     }
 
     /// Returns the search of a vector index if that is cheaper than `exact` with a sort, and otherwise `exact`.
-    fn or_nearest(&self, exact: Candidate<'a>) -> Candidate<'a> {
+    fn try_vector_scan(&self, exact: ScanCandidate<'a>) -> ScanCandidate<'a> {
         let (goal, estimator) = (self.request.goal, self.catalog.estimator());
         let test_cost = self.conditions.iter().map(|condition| condition.cost).sum();
         let Some((scan, estimate)) = self.nearest_scan(goal, self.rows, test_cost) else { return exact };
@@ -311,12 +314,12 @@ impl<'a> ScanPlanner<'a> {
             return exact;
         }
         let order = IndexOrder { keys: 1, kept_characters: None };
-        Candidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
+        ScanCandidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
     }
 
     /// For a consumer that observes ties, makes a small range of a secondary index return its rows in the order of the
     /// table. PostgreSQL's bitmap scan does so too, and the results then do not depend on which indexes exist.
-    fn in_table_order(&self, candidate: Candidate<'a>) -> Candidate<'a> {
+    fn restore_table_order(&self, candidate: ScanCandidate<'a>) -> ScanCandidate<'a> {
         let is_wanted = self.request.goal.observes_ties && self.request.goal.rows.is_none() && self.rows <= FEW_ROWS;
         let Access::Index(scan) = &candidate.access else { return candidate };
         let is_range = scan.bounds.index.is_some() && scan.bounds.equal.is_empty() && !scan.bounds.is_unbounded();
@@ -324,7 +327,7 @@ impl<'a> ScanPlanner<'a> {
             return candidate;
         }
         let access = Access::KeySet(KeySet::Index(scan.bounds.clone()));
-        Candidate {
+        ScanCandidate {
             access,
             filter: self.conditions.clone(),
             estimate: candidate.estimate,
@@ -335,7 +338,7 @@ impl<'a> ScanPlanner<'a> {
     /// Returns whether the scan `other` should be favoured over a scan of a primary key prefix, such as a tenant id.
     /// `other` must use the same conditions, and also have more bounds or deliver the order for a LIMIT. One tenant may
     /// have far more rows than the average, and a generic plan must serve that tenant too.
-    fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
+    fn is_preferred_to_primary(&self, other: &ScanCandidate, primary: &ScanCandidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {
             return false;
@@ -354,7 +357,7 @@ impl<'a> ScanPlanner<'a> {
         }
     }
 
-    fn secondary_scan(&self, index: &Index) -> Option<Candidate<'a>> {
+    fn secondary_scan(&self, index: &Index) -> Option<ScanCandidate<'a>> {
         let found = self.has_all_rows(index.predicate.as_ref(), &[]).then(|| IndexMatch::new(index, &self.clauses))?;
         let is_narrow = index.predicate.is_some() || !(found.used.is_empty() || found.may_be_unbounded());
         let candidate = self.index_scan(index, found);
@@ -363,10 +366,10 @@ impl<'a> ScanPlanner<'a> {
         (is_narrow || is_compact || candidate.order.keys > 0).then_some(candidate)
     }
 
-    fn index_scan(&self, index: &Index, mut found: IndexMatch) -> Candidate<'a> {
+    fn index_scan(&self, index: &Index, mut found: IndexMatch) -> ScanCandidate<'a> {
         let is_enforced = |condition: &Condition| {
             let follows = |predicate: &Expr| implies(&[predicate], condition.expr(), &|expr| self.reads_row(expr));
-            contains(&found.enforced, condition.expr())
+            contains_by_address(&found.enforced, condition.expr())
                 || (!condition.is_volatile && index.predicate.iter().any(follows))
         };
         let filter = Vec::from_iter(
@@ -374,7 +377,7 @@ impl<'a> ScanPlanner<'a> {
         );
         let is_index_only = index.codec.is_some()
             && !index.needs_recheck()
-            && self.columns(&filter).all(|(_, column)| index.covers(column));
+            && self.needed_columns(&filter).all(|(_, column)| index.covers(column));
         let (order, predicates) = (&self.request.goal.order, self.predicates());
         let [forward, backward] =
             [false, true].map(|is_backward| index.presorted(order, &predicates, found.listed_keys(index), is_backward));
@@ -401,15 +404,21 @@ impl<'a> ScanPlanner<'a> {
         let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
         let (bounds, is_ordered) = (found.into_bounds(index), forward.keys.max(backward.keys) > 0);
         let scan = IndexScan { bounds, later_bounds, is_ordered, is_backward, is_index_only };
-        Candidate { access: Access::Index(scan), filter, estimate, order: if is_backward { backward } else { forward } }
+        ScanCandidate {
+            access: Access::Index(scan),
+            filter,
+            estimate,
+            order: if is_backward { backward } else { forward },
+        }
     }
 
-    fn key_set_scan(&self) -> Option<Candidate<'a>> {
-        let (set, tests) = (self.key_set()?, self.conditions.iter().map(|condition| condition.cost).sum::<f64>());
+    fn key_set_scan(&self) -> Option<ScanCandidate<'a>> {
+        let (set, tests) =
+            (self.cheapest_key_set()?, self.conditions.iter().map(|condition| condition.cost).sum::<f64>());
         let startup = 2.0 * ROUND_TRIP + set.cost;
         let total = startup + set.rows.max(self.rows) * (self.fetch_cost() + tests);
         let estimate = Estimate { rows: self.rows, width: 0.0, startup, total };
-        Some(Candidate {
+        Some(ScanCandidate {
             access: Access::KeySet(set.set),
             filter: self.conditions.clone(),
             estimate,

@@ -7,7 +7,7 @@ use pg::{
     tree::{Expr, ExprKind},
 };
 
-use super::{Path, Request, in_test_order};
+use super::{Path, PathRequest, sort_by_cost};
 use crate::{
     cost::{self, ColumnEstimate, Estimator},
     plan::{ColumnId, Estimate, Node, NodeKind, Scalar, SystemKey, SystemRelation, SystemScan},
@@ -43,7 +43,7 @@ fn distinct_values(column: &str, rows: f64) -> f64 {
 }
 
 /// Registers estimates for the scan's columns with `estimator`.
-pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
+pub(crate) fn register_estimates(scan: &SystemScan, estimator: &Estimator) {
     let table_rows = table_rows(&scan.relation);
     for (id, name) in &scan.columns {
         let distinct = distinct_values(name, table_rows).clamp(1.0, table_rows);
@@ -54,12 +54,12 @@ pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
 }
 
 /// Plans a scan of a system table, using its most selective equality as the lookup key.
-pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -> Path {
+pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimator) -> Path {
     let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|column| column.0 == id));
     let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));
     let keys = request.conditions.iter().filter(|condition| !condition.is_volatile).filter_map(|condition| {
         let predicate = Predicate::of(condition.expr(), &|expr| estimator.reads(expr, is_own))?;
-        Some((key(scan, condition.expr(), &predicate)?, rows_for(&[condition.expr()])))
+        Some((lookup_key(scan, condition.expr(), &predicate)?, rows_for(&[condition.expr()])))
     });
     let (key, read) = keys.min_by(|left, right| left.1.total_cmp(&right.1)).unzip();
     let is_read = |id: &ColumnId| {
@@ -73,14 +73,14 @@ pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -
         total: cost::HASH_PROBE
             + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
     };
-    let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), in_test_order(request.conditions));
+    let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), sort_by_cost(request.conditions));
     Path {
         node: Node::new(NodeKind::SystemScan(SystemScan { relation, alias, columns, key, filter }), estimate),
         presorted: 0,
     }
 }
 
-fn key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {
+fn lookup_key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {
     let (_, column) = scan
         .columns
         .iter()

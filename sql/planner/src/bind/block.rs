@@ -11,7 +11,7 @@ use pg::{
 use super::{Binder, scope::GroupKey};
 use crate::{
     expression::{Assignments, boolean, sorts_rows},
-    logical::{Block, BlockOrigin, Grouping, LimitClause, WindowClause, inner_join},
+    logical::{BlockOrigin, Grouping, LimitClause, QueryBlock, WindowClause, inner_join},
     plan::{ColumnId, GroupingSets, SortKey},
 };
 
@@ -23,28 +23,28 @@ const MAX_ORIGIN_DEPTH: usize = 8;
 const MIXED_KEYS: &str = "Some of the datatypes only support hashing, while others only support sorting.";
 
 impl Binder<'_, '_> {
-    pub(super) fn block(&mut self, query: &Query) -> SqlResult<Block> {
+    pub(super) fn bind_block(&mut self, query: &Query) -> SqlResult<QueryBlock> {
         if !has_grouping_sets(query) {
             check_comparable(&query.group, "GROUP BY")?;
         }
         check_comparable(&query.distinct, "DISTINCT")?;
         let tree = match &query.set_op {
-            Some(operation) => self.set_query(query, operation)?,
-            None => self.join_tree(query)?,
+            Some(operation) => self.bind_set_query(query, operation)?,
+            None => self.bind_join_tree(query)?,
         };
-        let mut block = Block::new(tree, Vec::new());
-        let (offset, count) = (self.optional(&query.offset)?, self.optional(&query.limit)?);
+        let mut block = QueryBlock::new(tree, Vec::new());
+        let (offset, count) = (self.bind_optional(&query.offset)?, self.bind_optional(&query.limit)?);
         block.limit = LimitClause { offset, count, with_ties: query.with_ties };
         let mut grouping = Grouping::default();
-        let mut targets = self.targets(query, &mut grouping)?;
+        let mut targets = self.bind_targets(query, &mut grouping)?;
         if query.grouped {
-            grouping.having = self.exprs(&query.having)?;
+            grouping.having = self.bind_exprs(&query.having)?;
             grouping.calls = mem::take(&mut self.level.aggregates);
             // As in PostgreSQL, an aggregate that sorts its inputs needs sorted groups.
             if query.group.iter().any(|key| key.sort == 0) && grouping.calls.iter().any(|(_, call)| sorts_rows(call)) {
-                return Err(not_implementable("GROUP BY", MIXED_KEYS));
+                return Err(cannot_implement_error("GROUP BY", MIXED_KEYS));
             }
-            grouping.sets = self.grouping_sets(query)?;
+            grouping.sets = self.bind_grouping_sets(query)?;
             // Without group keys and aggregates the result does not depend on the input rows. So, like PostgreSQL, skip
             // reading them by adding WHERE false.
             if grouping.keys.is_empty() && grouping.calls.is_empty() {
@@ -52,19 +52,19 @@ impl Binder<'_, '_> {
             }
             block.grouping = Some(grouping);
         }
-        block.windows = self.windows(query, &mut targets, &mut block.window_keys)?;
+        block.windows = self.bind_windows(query, &mut targets, &mut block.window_keys)?;
         self.project(query, &mut targets, &mut block);
-        block.distinct = self.keys(&query.distinct, &mut targets, &mut block.projection);
+        block.distinct = self.bind_sort_keys(&query.distinct, &mut targets, &mut block.projection);
         block.is_distinct_on = query.distinct_on;
-        block.sort = self.keys(&query.sort, &mut targets, &mut block.projection);
+        block.sort = self.bind_sort_keys(&query.sort, &mut targets, &mut block.projection);
         block.row_marks = mem::take(&mut self.level.row_marks);
-        block.origin = self.origin(query, &block.output);
+        block.origin = self.block_origin(query, &block.output);
         Ok(block)
     }
 
     /// Adds the computation of the select list to `block`, with a register (value slot) for each expression. Volatile
     /// expressions are evaluated from left to right, even if they are also sort keys.
-    fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut Block) {
+    fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut QueryBlock) {
         let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
         // As in PostgreSQL, a volatile select list expression that is identical to an ORDER BY key reuses that key's
         // value.
@@ -75,16 +75,17 @@ impl Binder<'_, '_> {
             Vec::from_iter(targets.iter().enumerate().map(|(at, target)| own_key(at).or_else(|| equal_key(target))));
         for (at, key) in keys.into_iter().enumerate() {
             if let Some(item) = key {
-                self.key(item, &mut targets[item.target], &mut block.projection);
+                self.bind_sort_key(item, &mut targets[item.target], &mut block.projection);
             }
-            let column = self.register(targets[key.map_or(at, |item| item.target)].clone(), &mut block.projection);
+            let column =
+                self.ensure_register(targets[key.map_or(at, |item| item.target)].clone(), &mut block.projection);
             let is_output = !query.targets[at].junk || pg::current_of::is_hidden_column(&query.targets[at]);
             block.output.extend(is_output.then_some(column));
         }
     }
 
     /// Returns a copy of the query for the columnar engine; `None` if the engine is certain not to be used.
-    fn origin(&self, query: &Query, output: &[ColumnId]) -> Option<Rc<BlockOrigin>> {
+    fn block_origin(&self, query: &Query, output: &[ColumnId]) -> Option<Rc<BlockOrigin>> {
         let may_be_large = |relation: &tree::Relation| {
             relation.values.is_none() && (relation.oid == 0 || !pg::oids::is_system(relation.oid))
         };
@@ -99,18 +100,18 @@ impl Binder<'_, '_> {
     }
 
     /// Binds the GROUP BY keys, and then the rest of the select list, which may refer to them. Returns the bound list.
-    fn targets(&mut self, query: &Query, grouping: &mut Grouping) -> SqlResult<Vec<Expr>> {
+    fn bind_targets(&mut self, query: &Query, grouping: &mut Grouping) -> SqlResult<Vec<Expr>> {
         let mut bound = vec![None; query.targets.len()];
         let mut keys = Vec::new();
         for item in &query.group {
             let mut target = query.targets[item.target].expr.clone();
             let operand = key_operand(&mut target, item);
-            let value = self.expr(operand)?;
+            let value = self.bind_expr(operand)?;
             // With grouping sets, copy each key into a separate register (value slot). The key is set to NULL for the
             // sets that lack it, while aggregates over the same column still need the original value.
             let column = match has_grouping_sets(query) {
                 true => self.assign(value, &mut grouping.inputs),
-                false => self.register(value, &mut grouping.inputs),
+                false => self.ensure_register(value, &mut grouping.inputs),
             };
             grouping.keys.push(SortKey { column, order: SortOrder::new(operand.ty, item) });
             let source = mem::replace(operand, eval::column(column, operand.ty, operand.typmod));
@@ -122,11 +123,11 @@ impl Binder<'_, '_> {
         bound
             .into_iter()
             .zip(&query.targets)
-            .map(|(key, target)| key.map_or_else(|| self.expr(&target.expr), Ok))
+            .map(|(key, target)| key.map_or_else(|| self.bind_expr(&target.expr), Ok))
             .collect()
     }
 
-    fn grouping_sets(&mut self, query: &Query) -> SqlResult<Option<GroupingSets>> {
+    fn bind_grouping_sets(&mut self, query: &Query) -> SqlResult<Option<GroupingSets>> {
         if query.grouping_sets.is_empty() && self.level.groupings.is_empty() {
             return Ok(None);
         }
@@ -147,7 +148,12 @@ impl Binder<'_, '_> {
         Ok(Some(GroupingSets { sets, groupings }))
     }
 
-    fn windows(&mut self, query: &Query, targets: &mut [Expr], keys: &mut Assignments) -> SqlResult<Vec<WindowClause>> {
+    fn bind_windows(
+        &mut self,
+        query: &Query,
+        targets: &mut [Expr],
+        keys: &mut Assignments,
+    ) -> SqlResult<Vec<WindowClause>> {
         let mut windows = Vec::new();
         for at in window_order(query) {
             let is_its = |call: &Expr| matches!(&call.kind, ExprKind::Window(call) if call.winref == at + 1);
@@ -158,25 +164,32 @@ impl Binder<'_, '_> {
             let source = &query.windows[at];
             if source.partition.iter().any(|item| item.sort == 0) {
                 let detail = "Window partitioning columns must be of sortable datatypes.";
-                return Err(not_implementable("window PARTITION BY", detail));
+                return Err(cannot_implement_error("window PARTITION BY", detail));
             }
-            let (start, end) = (self.optional(&source.frame.start)?, self.optional(&source.frame.end)?);
-            let (partition, order) =
-                (self.keys(&source.partition, targets, keys), self.keys(&source.order, targets, keys));
+            let (start, end) = (self.bind_optional(&source.frame.start)?, self.bind_optional(&source.frame.end)?);
+            let (partition, order) = (
+                self.bind_sort_keys(&source.partition, targets, keys),
+                self.bind_sort_keys(&source.order, targets, keys),
+            );
             windows.push(WindowClause { partition, order, frame: Frame { start, end, ..source.frame }, calls });
         }
         Ok(windows)
     }
 
-    fn keys(&mut self, items: &[SortGroup], targets: &mut [Expr], assignments: &mut Assignments) -> Vec<SortKey> {
-        items.iter().map(|item| self.key(item, &mut targets[item.target], assignments)).collect()
+    fn bind_sort_keys(
+        &mut self,
+        items: &[SortGroup],
+        targets: &mut [Expr],
+        assignments: &mut Assignments,
+    ) -> Vec<SortKey> {
+        items.iter().map(|item| self.bind_sort_key(item, &mut targets[item.target], assignments)).collect()
     }
 
     /// Returns the sort key for `item`. The key is computed into a register (value slot), and the select list entry
     /// `target` is rewritten to read it, so that a volatile key is evaluated only once.
-    fn key(&mut self, item: &SortGroup, target: &mut Expr, assignments: &mut Assignments) -> SortKey {
+    fn bind_sort_key(&mut self, item: &SortGroup, target: &mut Expr, assignments: &mut Assignments) -> SortKey {
         let operand = key_operand(target, item);
-        let column = self.register(operand.clone(), assignments);
+        let column = self.ensure_register(operand.clone(), assignments);
         *operand = eval::column(column, operand.ty, operand.typmod);
         SortKey { column, order: SortOrder::new(operand.ty, item) }
     }
@@ -235,9 +248,9 @@ pub(super) fn check_comparable<'k>(
     if keys.clone().into_iter().all(|key| key.sort != 0) || keys.into_iter().all(|key| key.hashable) {
         return Ok(());
     }
-    Err(not_implementable(clause, MIXED_KEYS))
+    Err(cannot_implement_error(clause, MIXED_KEYS))
 }
 
-pub(super) fn not_implementable(clause: &str, detail: &str) -> SqlError {
+pub(super) fn cannot_implement_error(clause: &str, detail: &str) -> SqlError {
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("could not implement {clause}")).with_detail(detail)
 }

@@ -7,7 +7,7 @@
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
 
-use super::{Binder, relation::Source};
+use super::{Binder, relation::NonTableSource};
 use crate::{
     cost, finalize,
     join::{DerivedRelation, DerivedSource, JoinTree},
@@ -25,9 +25,9 @@ pub(super) struct CteScope {
     /// Whether the query is inlined at each reference, unless it turns out to be volatile.
     may_inline: bool,
     /// The number of entries of [`Binder::ctes`] that are visible inside this WITH query's definition.
-    visible: usize,
+    visible_ctes: usize,
     /// The query's index in [`crate::plan::Plan::ctes`], once it is planned.
-    plan: Option<usize>,
+    plan_index: Option<usize>,
 }
 
 impl Binder<'_, '_> {
@@ -37,13 +37,13 @@ impl Binder<'_, '_> {
         let first = self.ctes.len();
         for (at, cte) in query.ctes.iter().enumerate() {
             let later = &query.ctes[if query.recursive { 0 } else { at + 1 }..];
-            let is_shared = readers_in(query, later, &cte.name) > 1;
+            let is_shared = count_references_in(query, later, &cte.name) > 1;
             let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
             let visible = first + if query.recursive { query.ctes.len() } else { at };
-            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, visible, plan: None });
+            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, visible_ctes: visible, plan_index: None });
         }
         for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
-            let rows = self.in_definition(first + at, |binder| binder.statement(&cte.query, None))?;
+            let rows = self.with_definition_scope(first + at, |binder| binder.bind_and_plan(&cte.query, None))?;
             self.add_cte(first + at, rows, true);
         }
         let result = work(self);
@@ -52,8 +52,8 @@ impl Binder<'_, '_> {
     }
 
     /// Runs `work` with only those WITH queries in scope that are visible in the definition of the WITH query `at`.
-    fn in_definition<T>(&mut self, at: usize, work: impl FnOnce(&mut Self) -> T) -> T {
-        let hidden = self.ctes.split_off(self.ctes[at].visible);
+    fn with_definition_scope<T>(&mut self, at: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+        let hidden = self.ctes.split_off(self.ctes[at].visible_ctes);
         let result = work(self);
         self.ctes.extend(hidden);
         result
@@ -63,26 +63,26 @@ impl Binder<'_, '_> {
         finalize::resolve_columns(self.state, &mut rows.node, &rows.columns);
         let (name, outer_columns) = (self.ctes[at].name.clone(), rows.node.outer_columns.clone());
         self.state.ctes.push(CtePlan { name, root: rows.node, output: rows.columns, outer_columns, writes });
-        *self.ctes[at].plan.insert(self.state.ctes.len() - 1)
+        *self.ctes[at].plan_index.insert(self.state.ctes.len() - 1)
     }
 
-    pub(super) fn cte_reference(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<Source> {
+    pub(super) fn bind_cte_reference(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<NonTableSource> {
         if reference.transition || reference.work.is_some() {
-            return self.stored_rows(relation, reference);
+            return self.bind_tuplestore_scan(relation, reference);
         }
         let copy =
             || relation.subquery.as_deref().ok_or_else(|| SqlError::unsupported("a writing WITH query in this place"));
         let Some(at) = self.ctes.iter().rposition(|cte| cte.name == reference.name) else {
-            return self.query(copy()?).map(Source::Block);
+            return self.bind_query(copy()?).map(NonTableSource::Block);
         };
-        let cte = match self.ctes[at].plan {
+        let cte = match self.ctes[at].plan_index {
             Some(cte) => cte,
             None => {
-                let block = self.in_definition(at, |binder| binder.query(copy()?))?;
+                let block = self.with_definition_scope(at, |binder| binder.bind_query(copy()?))?;
                 if self.ctes[at].may_inline && !self.usage().block(&block).is_volatile {
-                    return Ok(Source::Block(block));
+                    return Ok(NonTableSource::Block(block));
                 }
-                let rows = self.plan_whole(block, None)?;
+                let rows = self.plan_all_columns(block, None)?;
                 self.add_cte(at, rows, false)
             }
         };
@@ -100,11 +100,11 @@ impl Binder<'_, '_> {
             is_volatile: finalize::varies_by_outer_row(&plan.root),
             unique_keys: Vec::new(),
         };
-        Ok(Source::Leaf(JoinTree::Derived(relation), columns))
+        Ok(NonTableSource::Leaf(JoinTree::Derived(relation), columns))
     }
 
     /// Binds a reference to a recursive query's work table or to a trigger's transition table.
-    fn stored_rows(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<Source> {
+    fn bind_tuplestore_scan(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<NonTableSource> {
         let columns = self.new_columns(relation);
         let work_table =
             self.work_tables.iter().rfind(|(number, _)| Some(*number) == reference.work).map(|found| found.1);
@@ -121,7 +121,7 @@ impl Binder<'_, '_> {
         };
         let width = self.state.estimator.width(columns.iter().copied());
         let estimate = Estimate { rows: UNKNOWN_ROWS, width, startup: 0.0, total: UNKNOWN_ROWS * cost::ROW };
-        Ok(Source::Leaf(
+        Ok(NonTableSource::Leaf(
             planned_relation(Node::new(scan, estimate), columns.clone(), Vec::from_iter(work_table)),
             columns,
         ))
@@ -129,25 +129,26 @@ impl Binder<'_, '_> {
 }
 
 /// Counts the references to the WITH query `name` in `query` and in the WITH queries `ctes`.
-fn readers_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
+fn count_references_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
     let in_from = query.relations.iter().map(|relation| match (&relation.cte, &relation.subquery) {
         (Some(reference), _) => usize::from(reference.name == name),
-        (None, inner) => inner.as_ref().map_or(0, |inner| readers(inner, name)),
+        (None, inner) => inner.as_ref().map_or(0, |inner| count_references(inner, name)),
     });
-    let parts = ctes.iter().map(|cte| &*cte.query).chain(tree::write_clauses(query)).map(|part| readers(part, name));
-    in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| readers_in_expr(expr, name))).sum()
+    let parts =
+        ctes.iter().map(|cte| &*cte.query).chain(tree::write_clauses(query)).map(|part| count_references(part, name));
+    in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| count_expr_references(expr, name))).sum()
 }
 
 /// Counts the references to the WITH query `name` in a nested query, except where its own WITH clause shadows the name.
-fn readers(query: &Query, name: &str) -> usize {
+fn count_references(query: &Query, name: &str) -> usize {
     match query.ctes.iter().position(|cte| cte.name == name) {
-        None => readers_in(query, &query.ctes, name),
+        None => count_references_in(query, &query.ctes, name),
         Some(_) if query.recursive => 0,
-        Some(at) => query.ctes[..=at].iter().map(|cte| readers(&cte.query, name)).sum(),
+        Some(at) => query.ctes[..=at].iter().map(|cte| count_references(&cte.query, name)).sum(),
     }
 }
 
-fn readers_in_expr(expr: &Expr, name: &str) -> usize {
-    let direct_readers = if let ExprKind::SubLink(link) = &expr.kind { readers(&link.query, name) } else { 0 };
-    direct_readers + expr.children().into_iter().map(|operand| readers_in_expr(operand, name)).sum::<usize>()
+fn count_expr_references(expr: &Expr, name: &str) -> usize {
+    let direct_readers = if let ExprKind::SubLink(link) = &expr.kind { count_references(&link.query, name) } else { 0 };
+    direct_readers + expr.children().into_iter().map(|operand| count_expr_references(operand, name)).sum::<usize>()
 }

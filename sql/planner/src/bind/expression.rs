@@ -16,42 +16,42 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    pub(super) fn expr(&mut self, source: &Expr) -> SqlResult<Expr> {
-        self.test(source, &[])
+    pub(super) fn bind_expr(&mut self, source: &Expr) -> SqlResult<Expr> {
+        self.bind_test_expr(source, &[])
     }
 
-    pub(super) fn exprs<'e>(&mut self, sources: impl IntoIterator<Item = &'e Expr>) -> SqlResult<Vec<Expr>> {
-        sources.into_iter().map(|source| self.expr(source)).collect()
+    pub(super) fn bind_exprs<'e>(&mut self, sources: impl IntoIterator<Item = &'e Expr>) -> SqlResult<Vec<Expr>> {
+        sources.into_iter().map(|source| self.bind_expr(source)).collect()
     }
 
-    pub(super) fn optional(&mut self, source: &Option<Expr>) -> SqlResult<Option<Expr>> {
-        source.as_ref().map(|source| self.expr(source)).transpose()
+    pub(super) fn bind_optional(&mut self, source: &Option<Expr>) -> SqlResult<Option<Expr>> {
+        source.as_ref().map(|source| self.bind_expr(source)).transpose()
     }
 
     /// Binds an expression. For the comparison of an ANY or ALL subquery, `output` has the registers (value slots) of
     /// the subquery's result columns; otherwise it is empty.
-    pub(super) fn test(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
+    pub(super) fn bind_test_expr(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
         let mut expr = source.clone();
         try_walk::<SqlError>(&mut expr, |part| {
             // Clear the position in the SQL text, so that two occurrences of one expression compare as equal.
             part.location = None;
-            Ok(self.replacement(part, output)?.map(|value| *part = value).is_some())
+            Ok(self.bind_node(part, output)?.map(|value| *part = value).is_some())
         })?;
         Ok(expr)
     }
 
     /// Binds one expression node, such as a column reference or an aggregate call, and returns its replacement. Returns
     /// `None` if the node itself needs no change, and only its operands must be bound.
-    fn replacement(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Option<Expr>> {
+    fn bind_node(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Option<Expr>> {
         let column = match &source.kind {
             ExprKind::Const(_) => return Ok(None),
-            ExprKind::Var(var) => return self.variable(*var, source).map(Some),
+            ExprKind::Var(var) => return self.bind_var(*var, source).map(Some),
             _ if let Some(column) = self.group_key(source) => column,
-            ExprKind::SubLink(link) => return self.sublink(link, source).map(Some),
+            ExprKind::SubLink(link) => return self.bind_sublink(link, source).map(Some),
             ExprKind::SubColumn(at) => {
                 *output.get(*at).ok_or_else(|| SqlError::internal("a test reads no column of its subquery"))?
             }
-            ExprKind::Agg(call) => self.aggregate(call, source)?,
+            ExprKind::Agg(call) => self.bind_aggregate(call, source)?,
             ExprKind::Grouping(call) => {
                 let column = self.state.new_column(source.ty);
                 self.outer_aggregates.extend((call.levels_up > 0).then_some(column));
@@ -60,7 +60,7 @@ impl Binder<'_, '_> {
             }
             ExprKind::Window(call) => {
                 let mut call = call.clone();
-                self.operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
+                self.bind_operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
                 let mut calls = mem::take(&mut self.level.window_calls);
                 let column = self.call_register(Expr::new(ExprKind::Window(call), source.ty), &mut calls);
                 self.level.window_calls = calls;
@@ -71,8 +71,8 @@ impl Binder<'_, '_> {
         Ok(Some(eval::column(column, source.ty, source.typmod)))
     }
 
-    fn operands<'e>(&mut self, mut operands: impl Iterator<Item = &'e mut Expr>) -> SqlResult<()> {
-        operands.try_for_each(|operand| self.expr(operand).map(|bound| *operand = bound))
+    fn bind_operands<'e>(&mut self, mut operands: impl Iterator<Item = &'e mut Expr>) -> SqlResult<()> {
+        operands.try_for_each(|operand| self.bind_expr(operand).map(|bound| *operand = bound))
     }
 
     fn group_key(&self, source: &Expr) -> Option<ColumnId> {
@@ -81,7 +81,7 @@ impl Binder<'_, '_> {
         self.level.group_keys.iter().find(|key| is_alike(&key.source) && key.source.same(source)).map(|key| key.column)
     }
 
-    fn variable(&mut self, var: Var, source: &Expr) -> SqlResult<Expr> {
+    fn bind_var(&mut self, var: Var, source: &Expr) -> SqlResult<Expr> {
         let level = self.level_at(var.levels_up)?;
         let at_home = ExprKind::Var(Var { levels_up: 0, ..var });
         if let Some(key) = level.group_keys.iter().find(|key| key.source.kind == at_home) {
@@ -96,12 +96,12 @@ impl Binder<'_, '_> {
     }
 
     /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register.
-    fn aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
-        let levels_up = if call.levels_up == 0 { 0 } else { nearest_level(source).unwrap_or(call.levels_up) };
+    fn bind_aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
+        let levels_up = if call.levels_up == 0 { 0 } else { aggregate_level(source).unwrap_or(call.levels_up) };
         let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
-        self.operands(call.direct.iter_mut())?;
+        self.bind_operands(call.direct.iter_mut())?;
         let keys = mem::take(&mut self.level_at(levels_up)?.group_keys);
-        self.operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
+        self.bind_operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
         let mut calls = mem::take(&mut self.level_at(levels_up)?.aggregates);
         let column = self.call_register(Expr::new(ExprKind::Agg(call), source.ty), &mut calls);
         self.outer_aggregates.extend((levels_up > 0).then_some(column));
@@ -128,7 +128,7 @@ impl Binder<'_, '_> {
 
     /// Returns a register (value slot) that holds `value` and belongs to this query level, allocating one if needed. A
     /// column of an outer query is always copied, so that this level's plan nodes cannot overwrite the original.
-    pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
+    pub(super) fn ensure_register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
         let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;
         match eval::as_column(&value).filter(is_own).filter(is_typed) {
@@ -140,7 +140,7 @@ impl Binder<'_, '_> {
 
 /// Returns the innermost query level whose columns an aggregate call reads. The call's own `levels_up` field can be
 /// wrong: SQL analysis does not update it when it copies a WITH query to another level.
-fn nearest_level(call: &Expr) -> Option<usize> {
+fn aggregate_level(call: &Expr) -> Option<usize> {
     let mut levels = Vec::new();
     call.find(0, &mut |part, depth| {
         if let ExprKind::Var(var) = part.kind {

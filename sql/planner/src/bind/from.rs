@@ -13,7 +13,7 @@ use crate::{
 
 /// The position of a FROM item relative to the outer joins of its query.
 #[derive(Clone, Copy)]
-pub(super) struct Position {
+pub(super) struct OuterJoinContext {
     /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
     /// Column ids below this one belong to FROM items outside the enclosing outer join. A LATERAL subquery whose
@@ -22,46 +22,46 @@ pub(super) struct Position {
 }
 
 impl Binder<'_, '_> {
-    pub(super) fn join_tree(&mut self, query: &Query) -> SqlResult<JoinTree> {
-        let position = Position { is_nullable: false, reach: self.level.start };
+    pub(super) fn bind_join_tree(&mut self, query: &Query) -> SqlResult<JoinTree> {
+        let position = OuterJoinContext { is_nullable: false, reach: self.level.start };
         let mut items =
-            query.from.iter().map(|item| self.item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
+            query.from.iter().map(|item| self.bind_from_item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
         let mut conditions = query.filter.iter().flat_map(conjuncts);
         // In a write through `security_barrier` views, WHERE starts with the views' own conditions. Move those to the
         // table's security conditions, so that they are tested before the user's.
         if let Some(JoinTree::Table(table)) = items.first_mut() {
             for count in &query.barrier {
-                table.security.push(conjunction(self.exprs(conditions.by_ref().take(*count))?));
+                table.security.push(conjunction(self.bind_exprs(conditions.by_ref().take(*count))?));
             }
         }
-        self.restrict(inner_join(items, Vec::new()), conditions)
+        self.bind_conditions(inner_join(items, Vec::new()), conditions)
     }
 
-    fn item(&mut self, query: &Query, item: &FromItem, position: Position) -> SqlResult<JoinTree> {
+    fn bind_from_item(&mut self, query: &Query, item: &FromItem, position: OuterJoinContext) -> SqlResult<JoinTree> {
         let join = match item {
-            FromItem::Relation(at) => return self.relation(query, *at, position),
+            FromItem::Relation(at) => return self.bind_relation(query, *at, position),
             FromItem::Join(join) if join.kind == JoinKind::Inner => join,
-            FromItem::Join(join) => return self.outer_join(query, join, position.is_nullable),
+            FromItem::Join(join) => return self.bind_outer_join(query, join, position.is_nullable),
         };
-        let mut left = self.item(query, &join.left, position)?;
+        let mut left = self.bind_from_item(query, &join.left, position)?;
         if SecurityGate::of(&join.right, &query.relations).is_some() {
             let JoinTree::Table(table) = &mut left else { return Err(SqlError::internal("policies of no table")) };
-            table.security.extend(self.optional(&join.on)?);
+            table.security.extend(self.bind_optional(&join.on)?);
             return Ok(left);
         }
-        let right = self.item(query, &join.right, position)?;
-        self.restrict(inner_join([left, right], Vec::new()), join.on.iter().flat_map(conjuncts))
+        let right = self.bind_from_item(query, &join.right, position)?;
+        self.bind_conditions(inner_join([left, right], Vec::new()), join.on.iter().flat_map(conjuncts))
     }
 
-    fn outer_join(&mut self, query: &Query, join: &Join, is_nullable: bool) -> SqlResult<JoinTree> {
+    fn bind_outer_join(&mut self, query: &Query, join: &Join, is_nullable: bool) -> SqlResult<JoinTree> {
         let start = self.next_column();
-        let position = Position { is_nullable: is_nullable || join.kind != JoinKind::Left, reach: start };
-        let left = self.item(query, &join.left, position)?;
+        let position = OuterJoinContext { is_nullable: is_nullable || join.kind != JoinKind::Left, reach: start };
+        let left = self.bind_from_item(query, &join.left, position)?;
         let reach = if matches!(join.right, FromItem::Relation(_)) { start } else { self.next_column() };
-        let position = Position { is_nullable: is_nullable || join.kind != JoinKind::Right, reach };
-        let mut right = self.item(query, &join.right, position)?;
+        let position = OuterJoinContext { is_nullable: is_nullable || join.kind != JoinKind::Right, reach };
+        let mut right = self.bind_from_item(query, &join.right, position)?;
         let mut conditions = self.take_lateral_conditions(&mut right, &tree_columns(&left));
-        conditions.extend(self.optional(&join.on)?);
+        conditions.extend(self.bind_optional(&join.on)?);
         match join.kind {
             JoinKind::Left => Ok(outer_join(JoinType::Left, left, right, conditions)),
             JoinKind::Right => Ok(outer_join(JoinType::Left, right, left, conditions)),

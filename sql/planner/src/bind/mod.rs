@@ -18,9 +18,9 @@ mod write;
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::Query;
 
-use self::{cte::CteScope, scope::Level};
+use self::{cte::CteScope, scope::QueryScope};
 use crate::{
-    logical::{Block, Usage},
+    logical::{ColumnUsage, QueryBlock},
     modify,
     plan::{Branch, ColumnId},
     rewrite,
@@ -31,9 +31,9 @@ use crate::{
 struct Binder<'s, 'a> {
     state: &'s mut PlannerState<'a>,
     /// The query that is being bound.
-    level: Level,
+    level: QueryScope,
     /// The enclosing queries, outermost first.
-    outer_levels: Vec<Level>,
+    outer_levels: Vec<QueryScope>,
     /// The visible WITH queries, the innermost last.
     ctes: Vec<CteScope>,
     /// The work tables of the enclosing recursive WITH queries. Each entry has the WITH query's id in the analysed
@@ -47,40 +47,40 @@ struct Binder<'s, 'a> {
 pub(crate) fn plan_statement(state: &mut PlannerState, query: &Query) -> SqlResult<Branch> {
     let rows = state.request.wanted_rows;
     let (outer_levels, ctes, work_tables, outer_aggregates) = Default::default();
-    let level = Level::new(ColumnId(0), 0);
-    Binder { state, level, outer_levels, ctes, work_tables, outer_aggregates }.statement(query, rows)
+    let level = QueryScope::new(ColumnId(0), 0);
+    Binder { state, level, outer_levels, ctes, work_tables, outer_aggregates }.bind_and_plan(query, rows)
 }
 
 impl Binder<'_, '_> {
-    fn statement(&mut self, query: &Query, rows: Option<f64>) -> SqlResult<Branch> {
+    fn bind_and_plan(&mut self, query: &Query, rows: Option<f64>) -> SqlResult<Branch> {
         if query.write.is_some() {
             return self.with_ctes(query, |binder| modify::plan(binder, query));
         }
-        let block = self.query(query)?;
-        self.plan_whole(block, rows)
+        let block = self.bind_query(query)?;
+        self.plan_all_columns(block, rows)
     }
 
     /// Plans a block with all its columns, for a consumer that wants `rows` rows (`None`: all).
-    fn plan_whole(&mut self, mut block: Block, rows: Option<f64>) -> SqlResult<Branch> {
+    fn plan_all_columns(&mut self, mut block: QueryBlock, rows: Option<f64>) -> SqlResult<Branch> {
         rewrite::simplify_block(self.state, &mut block)?;
         Ok(Branch { node: upper::plan_query(self.state, &block, rows)?, columns: block.output })
     }
 
-    fn query(&mut self, query: &Query) -> SqlResult<Block> {
-        self.with_ctes(query, |binder| binder.in_level(query, |binder| binder.block(query)))
+    fn bind_query(&mut self, query: &Query) -> SqlResult<QueryBlock> {
+        self.with_ctes(query, |binder| binder.with_level(query, |binder| binder.bind_block(query)))
     }
 
     /// Runs `work` in a new scope (query level) for the relations of `query`.
-    fn in_level<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+    fn with_level<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         self.state.check_interrupts()?;
-        let level = Level::new(self.next_column(), query.relations.len());
+        let level = QueryScope::new(self.next_column(), query.relations.len());
         self.outer_levels.push(std::mem::replace(&mut self.level, level));
         let result = work(self);
         self.level = self.outer_levels.pop().ok_or_else(no_such_level)?;
         result
     }
 
-    fn level_at(&mut self, levels_up: usize) -> SqlResult<&mut Level> {
+    fn level_at(&mut self, levels_up: usize) -> SqlResult<&mut QueryScope> {
         [&mut self.level].into_iter().chain(self.outer_levels.iter_mut().rev()).nth(levels_up).ok_or_else(no_such_level)
     }
 
@@ -89,8 +89,8 @@ impl Binder<'_, '_> {
         ColumnId(self.state.columns.len() as u32)
     }
 
-    fn usage(&self) -> Usage<'_> {
-        Usage::new(&self.state.estimator)
+    fn usage(&self) -> ColumnUsage<'_> {
+        ColumnUsage::new(&self.state.estimator)
     }
 }
 

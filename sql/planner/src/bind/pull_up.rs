@@ -5,21 +5,26 @@
 
 use pg::tree::Expr;
 
-use super::{Binder, from::Position};
+use super::{Binder, from::OuterJoinContext};
 use crate::{
-    expression::{Assignments, may_copy, propagates_null, returns_set, substitute},
+    expression::{Assignments, can_inline, propagates_null, returns_set, substitute},
     join::JoinTree,
-    logical::{Block, DerivedTable, items_of, tree_columns, with_placeholders},
+    logical::{DerivedTable, QueryBlock, items_of, tree_columns, with_placeholders},
     plan::ColumnId,
 };
 
 impl Binder<'_, '_> {
     /// Binds a subquery in FROM, pulling it up if possible. Returns its join tree and the expressions of its columns.
     /// `is_locked` means that a locking clause of the outer query covers it.
-    pub(super) fn subquery(&mut self, block: Block, position: Position, is_locked: bool) -> (JoinTree, Vec<Expr>) {
-        let mut values = self.values_of(&block.output);
-        if !self.is_simple(&block, is_locked) || !self.is_within_reach(&block, position) {
-            return (self.derived(DerivedTable::Block(block)), values);
+    pub(super) fn bind_subquery(
+        &mut self,
+        block: QueryBlock,
+        position: OuterJoinContext,
+        is_locked: bool,
+    ) -> (JoinTree, Vec<Expr>) {
+        let mut values = self.column_exprs(&block.output);
+        if !self.is_simple_subquery(&block, is_locked) || !self.keeps_lateral_refs_valid(&block, position) {
+            return (self.add_derived_relation(DerivedTable::Block(block)), values);
         }
         // On the nullable side of an outer join, a pulled-up expression must still be NULL where the join finds no
         // match.
@@ -33,16 +38,16 @@ impl Binder<'_, '_> {
         (with_placeholders(block.tree, placeholders), values)
     }
 
-    fn is_simple(&self, block: &Block, is_locked: bool) -> bool {
+    fn is_simple_subquery(&self, block: &QueryBlock, is_locked: bool) -> bool {
         block.is_plain()
             && !block.is_barrier
             && (is_locked || block.row_marks.is_empty())
-            && block.projection.iter().all(|(_, expr)| !returns_set(expr) && may_copy(expr))
+            && block.projection.iter().all(|(_, expr)| !returns_set(expr) && can_inline(expr))
             && !self.usage().assignments(&block.projection).exprs(items_of(&block.tree).1).is_volatile
     }
 
     /// Returns whether the block's LATERAL references would stay valid after it is pulled up.
-    fn is_within_reach(&self, block: &Block, position: Position) -> bool {
+    fn keeps_lateral_refs_valid(&self, block: &QueryBlock, position: OuterJoinContext) -> bool {
         let is_lateral = |column: &ColumnId| *column >= self.level.start;
         let (items, conditions) = items_of(&block.tree);
         let mut usage = self.usage();

@@ -13,14 +13,14 @@ use pg::{
 
 use super::{
     Binder,
-    from::Position,
+    from::OuterJoinContext,
     scope::{CTID, ROW_KEY, RelationScope, TABLE_OID, XMIN, column_name},
 };
 use crate::{
     access::{AccessCatalog, TableRelation},
     expression::boolean,
     join::{DerivedRelation, DerivedSource, JoinTree},
-    logical::{Block, DerivedTable, FunctionCalls, RowMark, derived_keys, one_row, with_placeholders},
+    logical::{DerivedTable, FunctionCalls, QueryBlock, RowMark, derived_unique_keys, one_row, with_placeholders},
     plan::{ColumnId, Scalar, ScanColumn, SystemRelation, SystemScan, TableSample},
 };
 
@@ -29,27 +29,32 @@ const FROZEN_TRANSACTION: u32 = 2;
 
 /// A bound FROM item that is not a table.
 #[allow(clippy::large_enum_variant)]
-pub(super) enum Source {
+pub(super) enum NonTableSource {
     /// A subquery, which may be pulled up.
-    Block(Block),
+    Block(QueryBlock),
     /// A relation that is never pulled up, such as a function call, with the registers (value slots) of its columns.
     Leaf(JoinTree, Vec<ColumnId>),
 }
 
 impl Binder<'_, '_> {
     /// Binds the FROM item with the index `at` in `query.relations`, and brings its columns into scope.
-    pub(super) fn relation(&mut self, query: &Query, at: usize, position: Position) -> SqlResult<JoinTree> {
+    pub(super) fn bind_relation(
+        &mut self,
+        query: &Query,
+        at: usize,
+        position: OuterJoinContext,
+    ) -> SqlResult<JoinTree> {
         let relation = &query.relations[at];
         let mark = tree::marks(query).find(|(marked, ..)| *marked == at);
-        let source = self.source(relation)?;
-        let origin = if let Some(Source::Block(block)) = &source { block.origin.clone() } else { None };
+        let source = self.bind_source(relation)?;
+        let origin = if let Some(NonTableSource::Block(block)) = &source { block.origin.clone() } else { None };
         let (mut tree, values) = match source {
-            Some(Source::Block(block)) => self.subquery(block, position, mark.is_some()),
-            Some(Source::Leaf(tree, columns)) => (tree, self.values_of(&columns)),
+            Some(NonTableSource::Block(block)) => self.bind_subquery(block, position, mark.is_some()),
+            Some(NonTableSource::Leaf(tree, columns)) => (tree, self.column_exprs(&columns)),
             None => {
                 let (tree, mut scope) = match self.state.readable_table(relation.oid) {
-                    Some(table) if !pg::oids::is_system(relation.oid) => self.stored_table(relation, table)?,
-                    _ => self.system_table(relation)?,
+                    Some(table) if !pg::oids::is_system(relation.oid) => self.bind_stored_table(relation, table)?,
+                    _ => self.bind_system_table(relation)?,
                 };
                 if let (Some((_, strength, wait)), Some(table)) = (mark, &scope.table) {
                     self.level.row_marks.push(RowMark { table: table.clone(), strength, wait });
@@ -78,38 +83,41 @@ impl Binder<'_, '_> {
 
     /// Binds a FROM item that is a subquery, WITH reference, VALUES list or function. Returns `None` for a table or
     /// sequence.
-    fn source(&mut self, relation: &Relation) -> SqlResult<Option<Source>> {
+    fn bind_source(&mut self, relation: &Relation) -> SqlResult<Option<NonTableSource>> {
         Ok(Some(if let Some(reference) = &relation.cte {
-            self.cte_reference(relation, reference)?
+            self.bind_cte_reference(relation, reference)?
         } else if let Some(query) = &relation.subquery {
             let is_barrier = relation.oid != 0 && self.state.names().view_has_option(relation.oid, "security_barrier");
-            Source::Block(Block { is_barrier, ..self.query(query)? })
+            NonTableSource::Block(QueryBlock { is_barrier, ..self.bind_query(query)? })
         } else if let Some(rows) = &relation.values {
-            self.values(relation, rows)?
+            self.bind_values(relation, rows)?
         } else if let Some(function) = &relation.function {
-            self.functions(relation, function)?
+            self.bind_functions(relation, function)?
         } else {
             return Ok(None);
         }))
     }
 
-    fn values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<Source> {
-        let mut rows = rows.iter().map(|row| self.exprs(row)).collect::<SqlResult<Vec<_>>>()?;
+    fn bind_values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<NonTableSource> {
+        let mut rows = rows.iter().map(|row| self.bind_exprs(row)).collect::<SqlResult<Vec<_>>>()?;
         let columns = self.new_columns(relation);
         if rows.len() != 1 {
-            return Ok(Source::Leaf(self.derived(DerivedTable::Values(columns.clone(), rows)), columns));
+            return Ok(NonTableSource::Leaf(
+                self.add_derived_relation(DerivedTable::Values(columns.clone(), rows)),
+                columns,
+            ));
         }
         let projection = columns.iter().copied().zip(rows.remove(0)).collect();
-        Ok(Source::Block(Block { projection, ..Block::new(one_row(), columns) }))
+        Ok(NonTableSource::Block(QueryBlock { projection, ..QueryBlock::new(one_row(), columns) }))
     }
 
-    fn functions(&mut self, relation: &Relation, function: &FromFunction) -> SqlResult<Source> {
+    fn bind_functions(&mut self, relation: &Relation, function: &FromFunction) -> SqlResult<NonTableSource> {
         if let Some(body) = pg::fold::inline_set_function(relation, self.state.request.runtime)? {
-            return self.query(&body).map(Source::Block);
+            return self.bind_query(&body).map(NonTableSource::Block);
         }
         let (mut calls, mut definitions) = (Vec::new(), relation.columns.iter());
         for (call, width) in &function.calls {
-            calls.push((self.expr(call)?, definitions.by_ref().take(*width).cloned().collect()));
+            calls.push((self.bind_expr(call)?, definitions.by_ref().take(*width).cloned().collect()));
         }
         let columns = self.new_columns(relation);
         let functions = FunctionCalls {
@@ -118,13 +126,13 @@ impl Binder<'_, '_> {
             columns: columns.clone(),
             is_nested: self.outer_levels.len() > 1,
         };
-        Ok(Source::Leaf(self.derived(DerivedTable::Functions(functions)), columns))
+        Ok(NonTableSource::Leaf(self.add_derived_relation(DerivedTable::Functions(functions)), columns))
     }
 
-    fn stored_table(&mut self, relation: &Relation, table: Table) -> SqlResult<(JoinTree, RelationScope)> {
-        let sample = relation.tablesample.as_ref().map(|sample| self.sample(sample)).transpose()?;
+    fn bind_stored_table(&mut self, relation: &Relation, table: Table) -> SqlResult<(JoinTree, RelationScope)> {
+        let sample = relation.tablesample.as_ref().map(|sample| self.bind_table_sample(sample)).transpose()?;
         let registers = self.new_columns(relation);
-        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.values_of(&registers)));
+        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.column_exprs(&registers)));
         let mut columns: Vec<_> =
             registers.into_iter().zip(table.visible().map(|(at, _)| ScanColumn::Column(at))).collect();
         for (column, number, name, type_oid) in [
@@ -144,16 +152,16 @@ impl Binder<'_, '_> {
         Ok((JoinTree::Table(table), scope))
     }
 
-    fn sample(&mut self, sample: &tree::TableSample) -> SqlResult<TableSample> {
+    fn bind_table_sample(&mut self, sample: &tree::TableSample) -> SqlResult<TableSample> {
         let [percentage] = &sample.args[..] else {
             return Err(SqlError::unsupported("a method of TABLESAMPLE other than SYSTEM and BERNOULLI"));
         };
         let (percentage, seed) =
-            (Scalar::new(self.expr(percentage)?), self.optional(&sample.repeatable)?.map(Scalar::new));
+            (Scalar::new(self.bind_expr(percentage)?), self.bind_optional(&sample.repeatable)?.map(Scalar::new));
         Ok(TableSample { handler: sample.handler, percentage, seed })
     }
 
-    fn system_table(&mut self, relation: &Relation) -> SqlResult<(JoinTree, RelationScope)> {
+    fn bind_system_table(&mut self, relation: &Relation) -> SqlResult<(JoinTree, RelationScope)> {
         let system = match pg::oids::is_system(relation.oid) {
             true => self.state.names().relation(relation.oid).map(|(schema, name)| SystemRelation::Table {
                 oid: relation.oid,
@@ -169,7 +177,7 @@ impl Binder<'_, '_> {
             return Err(SqlError::unsupported("TABLESAMPLE of a system table"));
         }
         let mut registers = self.new_columns(relation);
-        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.values_of(&registers)));
+        let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.column_exprs(&registers)));
         for number in TABLE_OID + 1..=XMIN {
             let value = Value::Oid(if number == XMIN { FROZEN_TRANSACTION } else { 0 });
             let type_oid = if number % 2 == 0 { oid::XID } else { oid::CID };
@@ -194,12 +202,12 @@ impl Binder<'_, '_> {
             .collect()
     }
 
-    pub(super) fn values_of(&self, columns: &[ColumnId]) -> Vec<Expr> {
+    pub(super) fn column_exprs(&self, columns: &[ColumnId]) -> Vec<Expr> {
         columns.iter().map(|column| self.state.column_expr(*column)).collect()
     }
 
     /// Registers a relation that is planned separately, and returns its leaf for the join tree.
-    pub(super) fn derived(&mut self, derived: DerivedTable) -> JoinTree {
+    pub(super) fn add_derived_relation(&mut self, derived: DerivedTable) -> JoinTree {
         let mut usage = self.usage();
         usage.derived(&derived);
         let relation = DerivedRelation {
@@ -207,7 +215,7 @@ impl Binder<'_, '_> {
             columns: derived.columns().to_vec(),
             outer_columns: usage.outer_columns(),
             is_volatile: usage.is_volatile,
-            unique_keys: derived_keys(&derived),
+            unique_keys: derived_unique_keys(&derived),
         };
         self.state.derived.push(Rc::new(derived));
         JoinTree::Derived(relation)

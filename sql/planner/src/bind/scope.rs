@@ -24,7 +24,7 @@ pub(super) const TABLE_OID: i16 = -6;
 pub(super) const ROW_KEY: i16 = -7;
 
 /// The scope of one query level, with the aggregates, window calls and row marks found in it so far.
-pub(super) struct Level {
+pub(super) struct QueryScope {
     /// The lowest column id allocated for this query. Lower ids belong to other queries.
     pub start: ColumnId,
     pub relations: Vec<RelationScope>,
@@ -63,11 +63,11 @@ pub(super) struct RelationScope {
     pub origin: Option<std::rc::Rc<BlockOrigin>>,
 }
 
-impl Level {
+impl QueryScope {
     pub fn new(start: ColumnId, relations: usize) -> Self {
         let (group_keys, aggregates, groupings, window_calls, row_marks, row_subqueries) = Default::default();
         let relations = vec![RelationScope::default(); relations];
-        Level { start, relations, group_keys, aggregates, groupings, window_calls, row_marks, row_subqueries }
+        QueryScope { start, relations, group_keys, aggregates, groupings, window_calls, row_marks, row_subqueries }
     }
 }
 
@@ -93,7 +93,7 @@ impl RelationScope {
         // not `tid`. Bind that reference to the row's storage key.
         let is_version = number == CTID && type_oid != oid::TID;
         match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
-            Some(value) if number < 0 && value.as_const().is_some() => Ok(self.if_present(value.clone())),
+            Some(value) if number < 0 && value.as_const().is_some() => Ok(self.null_if_unmatched(value.clone())),
             Some(value) => Ok(value.clone()),
             None if number == 0 => self.whole_row(type_oid),
             None => Err(match usize::try_from(-number - 1).ok().and_then(|at| SYSTEM_COLUMNS.get(at)) {
@@ -106,11 +106,11 @@ impl RelationScope {
     fn whole_row(&self, type_oid: u32) -> SqlResult<Expr> {
         let fields = self.fields.iter().map(|(number, _)| self.attribute(*number, 0)).collect::<SqlResult<_>>()?;
         let names = self.fields.iter().map(|(_, name)| name.clone()).collect();
-        Ok(self.if_present(pg::eval::named_row(names, fields, type_oid)))
+        Ok(self.null_if_unmatched(pg::eval::named_row(names, fields, type_oid)))
     }
 
     /// Wraps `value` in a CASE that yields NULL for the rows in which an outer join has NULL-extended this relation.
-    fn if_present(&self, value: Expr) -> Expr {
+    fn null_if_unmatched(&self, value: Expr) -> Expr {
         let (Some(presence), type_oid) = (&self.presence, value.ty) else { return value };
         let default = Box::new(Expr::new(ExprKind::Const(Value::Null), type_oid));
         let case = Case { arg: None, whens: vec![(is_not_null(presence.clone()), value)], default };

@@ -8,27 +8,27 @@ use pg::{
 
 use super::{
     Binder,
-    block::{check_comparable, not_implementable},
+    block::{cannot_implement_error, check_comparable},
     scope::RelationScope,
 };
 use crate::{
     join::JoinTree,
-    logical::{Block, DerivedTable, SetOperation, SetOperator},
+    logical::{DerivedTable, QueryBlock, SetOperation, SetOperator},
     plan::SortKey,
 };
 
 impl Binder<'_, '_> {
     /// Binds a query's UNION, INTERSECT or EXCEPT. As in PostgreSQL, the analysed target list refers to the columns of
     /// the leftmost input. So the operation's result is put in scope in place of that input.
-    pub(super) fn set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
-        let Block { tree, output, .. } = self.set_operation(query, operation)?;
+    pub(super) fn bind_set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
+        let QueryBlock { tree, output, .. } = self.bind_set_operation(query, operation)?;
         let leftmost = operation.left.leftmost();
-        let columns = (1..=i16::MAX).zip(self.values_of(&output));
+        let columns = (1..=i16::MAX).zip(self.column_exprs(&output));
         self.level.relations[leftmost] = RelationScope::new(&query.relations[leftmost], columns);
         Ok(tree)
     }
 
-    fn set_operation(&mut self, query: &Query, operation: &SetOp) -> SqlResult<Block> {
+    fn bind_set_operation(&mut self, query: &Query, operation: &SetOp) -> SqlResult<QueryBlock> {
         let work_tables = self.work_tables.len();
         let kind = self.set_operator(operation)?;
         let (mut inputs, mut pending) = (Vec::new(), vec![&operation.right, &operation.left]);
@@ -39,10 +39,12 @@ impl Binder<'_, '_> {
                 {
                     pending.extend([&inner.right, &inner.left]);
                 }
-                SetTree::Op(inner) => inputs.push(self.set_operation(query, inner)?),
+                SetTree::Op(inner) => inputs.push(self.bind_set_operation(query, inner)?),
                 SetTree::Leaf(at) => {
                     let leaf = query.relations[*at].subquery.as_ref();
-                    inputs.push(self.query(leaf.ok_or_else(|| SqlError::internal("a set operation over no query"))?)?);
+                    inputs.push(
+                        self.bind_query(leaf.ok_or_else(|| SqlError::internal("a set operation over no query"))?)?,
+                    );
                 }
             }
         }
@@ -63,14 +65,14 @@ impl Binder<'_, '_> {
         });
         let keys = keys.collect();
         let set = SetOperation { kind, all: operation.all, inputs, columns: columns.clone(), keys };
-        Ok(Block::new(self.derived(DerivedTable::Set(set)), columns))
+        Ok(QueryBlock::new(self.add_derived_relation(DerivedTable::Set(set)), columns))
     }
 
     /// Returns the operator of a set operation. For a recursive UNION, also brings its work table into scope.
     fn set_operator(&mut self, operation: &SetOp) -> SqlResult<SetOperator> {
         if let Some(number) = operation.work {
             if !operation.groups.iter().all(|group| group.hashable) {
-                return Err(not_implementable("recursive UNION", "All column datatypes must be hashable."));
+                return Err(cannot_implement_error("recursive UNION", "All column datatypes must be hashable."));
             }
             let work_table = self.state.new_column(pg::oid::INT8);
             self.work_tables.push((number, work_table));

@@ -7,12 +7,12 @@ use pg::{
     tree::{self, BoolOp, Expr, ExprKind, SubLinkKind},
 };
 
-use super::{Binder, from::Position};
+use super::{Binder, from::OuterJoinContext};
 use crate::{
     cost::SubplanSummary,
     expression::{Assignments, Columns, as_subplan, returns_set, substitute},
     join::JoinTree,
-    logical::{Block, SubLink, SubQuery, inner_join, into_items, items_of, outer_join, tree_columns},
+    logical::{QueryBlock, SubLink, SubQuery, inner_join, into_items, items_of, outer_join, tree_columns},
     plan::{ColumnId, JoinType, SubplanId},
     rewrite,
 };
@@ -20,7 +20,7 @@ use crate::{
 impl Binder<'_, '_> {
     /// Binds the conjuncts `sources` of a WHERE or inner-join ON clause, and adds them to the join tree `tree`. EXISTS
     /// and IN conjuncts become semi or anti joins where possible.
-    pub(super) fn restrict<'e>(
+    pub(super) fn bind_conditions<'e>(
         &mut self,
         tree: JoinTree,
         sources: impl Iterator<Item = &'e Expr>,
@@ -28,13 +28,13 @@ impl Binder<'_, '_> {
         let (mut items, mut conditions) = into_items(tree);
         for source in sources {
             let Some((link, join_type)) = join_candidate(source) else {
-                conditions.push(self.expr(source)?);
+                conditions.push(self.bind_expr(source)?);
                 continue;
             };
-            let subquery = self.sublink_query(link)?;
+            let subquery = self.bind_sublink_query(link)?;
             let left: Columns = items.iter().flat_map(tree_columns).collect();
-            if self.can_join(&subquery, &left) {
-                let (right, mut on) = self.join_input(subquery, &left);
+            if self.can_pull_up_sublink(&subquery, &left) {
+                let (right, mut on) = self.pull_up_sublink(subquery, &left);
                 if join_type == JoinType::Semi {
                     // Move the conditions that read only the left side out of the join, so that they are tested once
                     // per left row.
@@ -57,7 +57,7 @@ impl Binder<'_, '_> {
 
     /// Returns whether an EXISTS or IN subquery can become a semi or anti join. Its references to the enclosing query
     /// must all end up in the join condition, and may read only the join's left side, whose columns are `left`.
-    fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
+    fn can_pull_up_sublink(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
         let (mut right, mut on) = (self.usage(), self.usage());
         match test {
@@ -75,21 +75,22 @@ impl Binder<'_, '_> {
     }
 
     /// Converts an EXISTS or IN subquery into the right side and the join conditions of a semi or anti join.
-    fn join_input(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
+    fn pull_up_sublink(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
         let Some(mut test) = test else {
             let conditions = self.take_lateral_conditions(&mut block.tree, left);
-            conditions.iter().for_each(|condition| self.adopt_sublinks(condition));
+            conditions.iter().for_each(|condition| self.reparent_sublinks(condition));
             return (block.tree, conditions);
         };
         let output = block.output.clone();
-        let (tree, values) = self.subquery(block, Position { is_nullable: false, reach: self.next_column() }, false);
+        let (tree, values) =
+            self.bind_subquery(block, OuterJoinContext { is_nullable: false, reach: self.next_column() }, false);
         substitute(&mut test, &output.into_iter().zip(values).collect::<Assignments>());
         (tree, vec![test])
     }
 
     /// Makes the current query the parent of the subqueries inside `condition`, after `condition` was pulled up into it
     /// from a nested query.
-    fn adopt_sublinks(&mut self, condition: &Expr) {
+    fn reparent_sublinks(&mut self, condition: &Expr) {
         condition.find(0, &mut |part, _| {
             if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
                 subquery.level_start = subquery.level_start.min(self.level.start);
@@ -99,9 +100,9 @@ impl Binder<'_, '_> {
     }
 
     /// Binds a subquery in an expression, and returns an expression that runs it as a subplan.
-    pub(super) fn sublink(&mut self, link: &tree::SubLink, source: &Expr) -> SqlResult<Expr> {
+    pub(super) fn bind_sublink(&mut self, link: &tree::SubLink, source: &Expr) -> SqlResult<Expr> {
         let SubLinkKind::Multi { id: number, column } = link.kind else {
-            let subquery = self.sublink_query(link)?;
+            let subquery = self.bind_sublink_query(link)?;
             return Ok(eval::subplan(self.add_sublink(subquery), source.ty, source.typmod));
         };
         let id = match self.level.row_subqueries.get(&number) {
@@ -109,7 +110,7 @@ impl Binder<'_, '_> {
             None => {
                 let row = self.level.relations.iter().take(1).flat_map(|relation| relation.columns.values());
                 let updated_row = row.filter_map(eval::as_column).collect();
-                let subquery = SubQuery { updated_row, ..self.sublink_query(link)? };
+                let subquery = SubQuery { updated_row, ..self.bind_sublink_query(link)? };
                 self.add_sublink(subquery)
             }
         };
@@ -118,12 +119,12 @@ impl Binder<'_, '_> {
         Ok(Expr { kind: field, ..*source })
     }
 
-    fn sublink_query(&mut self, link: &tree::SubLink) -> SqlResult<SubQuery> {
-        let mut block = self.query(&link.query)?;
-        if link.kind == SubLinkKind::Exists && self.has_rows_of_from(&mut block)? {
-            block = Block::new(block.tree, Vec::new());
+    fn bind_sublink_query(&mut self, link: &tree::SubLink) -> SqlResult<SubQuery> {
+        let mut block = self.bind_query(&link.query)?;
+        if link.kind == SubLinkKind::Exists && self.can_simplify_exists(&mut block)? {
+            block = QueryBlock::new(block.tree, Vec::new());
         }
-        let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
+        let test = link.test.as_ref().map(|test| self.bind_test_expr(test, &block.output)).transpose()?;
         // A parent query without FROM has no rows of its own, as in `SELECT (SELECT (SELECT t.a)) FROM t`. The subquery
         // then runs once per row of the queries further out, so their columns count as the parent's.
         let has_level_rows = !self.level.relations.is_empty();
@@ -133,7 +134,7 @@ impl Binder<'_, '_> {
 
     /// Returns whether EXISTS over `block` depends only on its FROM and WHERE, so that the other clauses can be dropped
     /// (PostgreSQL's `simplify_EXISTS_query`).
-    fn has_rows_of_from(&mut self, block: &mut Block) -> SqlResult<bool> {
+    fn can_simplify_exists(&mut self, block: &mut QueryBlock) -> SqlResult<bool> {
         let aggregates = block.grouping.as_ref().is_some_and(|grouping| {
             grouping.keys.is_empty()
                 || !grouping.calls.is_empty()

@@ -12,7 +12,7 @@ use crate::{
     logical::{reduce_outer_joins, table_columns},
     plan::Branch,
     rewrite,
-    source::{Clause, QueryPlanner, WriteSource},
+    source::{FoldedClause, QueryPlanner, WriteSource},
     state::PlannerState,
     upper,
 };
@@ -23,13 +23,13 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
     }
 
     fn plan_rows(&mut self, query: &Query) -> SqlResult<Branch> {
-        let block = self.in_level(query, |binder| binder.block(query))?;
-        self.plan_whole(block, None)
+        let block = self.with_level(query, |binder| binder.bind_block(query))?;
+        self.plan_all_columns(block, None)
     }
 
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource> {
-        let (tree, targets, table) = self.in_level(query, |binder| {
-            let (tree, targets) = (binder.join_tree(query)?, binder.folded_targets(query)?);
+        let (tree, targets, table) = self.with_level(query, |binder| {
+            let (tree, targets) = (binder.bind_join_tree(query)?, binder.folded_targets(query)?);
             Ok((tree, targets, binder.level.relations.get_mut(target).and_then(|relation| relation.table.take())))
         })?;
         let table = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;
@@ -40,24 +40,24 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
         Ok(WriteSource { node: path.node, targets, table, recheck })
     }
 
-    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
-        self.in_level(clause, |binder| {
+    fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<FoldedClause> {
+        self.with_level(clause, |binder| {
             // The columns in `rows` were allocated before this clause's scope began, so their low ids would look like
             // references to an outer query. Let the scope start at id 0 instead.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();
             let targets = binder.folded_targets(clause)?;
-            let mut filter = binder.optional(&clause.filter)?;
+            let mut filter = binder.bind_optional(&clause.filter)?;
             filter.iter_mut().try_for_each(|filter| rewrite::fold(binder.state, filter))?;
-            Ok(Clause { filter, targets })
+            Ok(FoldedClause { filter, targets })
         })
     }
 }
 
 impl Binder<'_, '_> {
     fn folded_targets(&mut self, query: &Query) -> SqlResult<Vec<Expr>> {
-        let mut targets = self.exprs(query.targets.iter().map(|target| &target.expr))?;
+        let mut targets = self.bind_exprs(query.targets.iter().map(|target| &target.expr))?;
         targets.iter_mut().try_for_each(|target| rewrite::fold(self.state, target))?;
         Ok(targets)
     }

@@ -34,14 +34,15 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
         is_closed =
             is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));
     });
-    if !is_closed || !super::row_order::is_kept(&query, state.request.statement.names()) {
+    if !is_closed || !super::row_order::preserves_row_order(&query, state.request.statement.names()) {
         return None;
     }
     // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never
     // used.
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime).ok()?;
     let mut arguments = Vec::new();
-    query.each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| take_argument(part, &mut arguments)));
+    query
+        .each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| parameterize_invariant(part, &mut arguments)));
     let names = Arc::clone(state.request.statement.names());
     Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
@@ -83,12 +84,13 @@ fn add_relation(
 
 /// If `expr` is constant during one execution, such as `$1` or `now() - interval '1 day'`, moves it to `arguments` and
 /// leaves a parameter in its place. Returns `true` if the caller must not visit the operands of `expr`.
-fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
+fn parameterize_invariant(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
     // A row comparison must keep one operator call per field, so only the operands of those calls are replaced.
     if let ExprKind::RowCompare(rows) = &mut expr.kind {
         for comparison in &mut rows.ops {
             let mut is_root = true;
-            comparison.each_mut(0, &mut |part, _| !std::mem::take(&mut is_root) && take_argument(part, arguments));
+            comparison
+                .each_mut(0, &mut |part, _| !std::mem::take(&mut is_root) && parameterize_invariant(part, arguments));
         }
         return true;
     }

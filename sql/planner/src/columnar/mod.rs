@@ -59,7 +59,7 @@ pub(crate) struct BlockRequirements<'a> {
 
 /// Returns a columnar node to replace `row_plan`, if it is cheaper or `flaredb.columnar` is `force`. `query` supplies
 /// the analysed query that `row_plan` computes.
-pub(crate) fn choose(
+pub(crate) fn choose_engine(
     state: &PlannerState,
     row_plan: &Node,
     offer: BlockRequirements,
@@ -82,7 +82,7 @@ pub(crate) fn choose(
         && rows.rows * width <= MAX_OUTPUT_BYTES
         && !scans.iter().any(|scan| joins_by_range(scan));
     let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
-    if !is_forced && (!suits || own_cost > (row_cost + init_cost) * risk(state, &scans)) {
+    if !is_forced && (!suits || own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans)) {
         return None;
     }
     let accepted = query()
@@ -96,7 +96,7 @@ pub(crate) fn choose(
 
 /// Returns the factor by which the row-at-a-time plan's cost is inflated before it is compared with the columnar cost.
 /// It is 2 if the plan joins a table that has no sampled rows, because the join's row estimates are then guesses.
-fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
+fn row_plan_risk_factor(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
         (state.request.statistics)(&scan.table)
             .is_some_and(|statistics| statistics.drawn == 0 && statistics.summary.rows > 0)

@@ -26,7 +26,7 @@ enum RowOrder {
 }
 
 /// Returns whether the engine gives the executor's result for `query`, in every order that does not depend on the plan.
-pub(super) fn is_kept(query: &Query, names: &AnalyzerCatalog) -> bool {
+pub(super) fn preserves_row_order(query: &Query, names: &AnalyzerCatalog) -> bool {
     matches!(output_order(query, names), Some(RowOrder::Unspecified | RowOrder::Scan | RowOrder::Sorted))
 }
 
@@ -46,16 +46,16 @@ fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
         order = of_groups(order, &query.group);
     }
     if !query.windows.is_empty() {
-        order = after_clause(order, numbers_unsorted_rows(query), RowOrder::Implied)?;
+        order = order_after_clause(order, numbers_unsorted_rows(query), RowOrder::Implied)?;
     }
     if query.distinct_on {
         let has_no_tiebreaker = query.sort.iter().all(|key| has_key(&query.distinct, key));
-        order = after_clause(order, has_no_tiebreaker, RowOrder::Implied)?;
+        order = order_after_clause(order, has_no_tiebreaker, RowOrder::Implied)?;
     } else if !query.distinct.is_empty() {
         order = of_groups(order, &query.distinct);
     }
     if !query.sort.is_empty() {
-        order = after_clause(order, false, RowOrder::Sorted)?;
+        order = order_after_clause(order, false, RowOrder::Sorted)?;
     }
     let is_cut = query.limit.is_some() || query.offset.is_some();
     (!is_cut || matches!(order, RowOrder::Unspecified | RowOrder::Sorted)).then_some(order)
@@ -63,7 +63,7 @@ fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
 
 /// Returns `output`, the order after a clause that sorts its `input`, or `None` if the clause observes the input's order.
 /// An ORDER BY below the clause always counts, as it breaks the ties. A weaker order counts if the clause `lacks_keys`.
-fn after_clause(input: RowOrder, lacks_keys: bool, output: RowOrder) -> Option<RowOrder> {
+fn order_after_clause(input: RowOrder, lacks_keys: bool, output: RowOrder) -> Option<RowOrder> {
     (input == RowOrder::Unspecified || (input < RowOrder::Sorted && !lacks_keys)).then_some(output)
 }
 
@@ -111,7 +111,7 @@ fn input_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
         _ if query.set_op.as_ref().is_some_and(|op| op.kind == SetKind::Union && op.all) => RowOrder::Implied,
         RowOrder::Implied if query.relations.len() == 1 => RowOrder::Implied,
         _ if is_join => RowOrder::Unspecified,
-        order if has_policies => behind_barrier(order),
+        order if has_policies => order_after_barrier(order),
         order => order,
     })
 }
@@ -119,10 +119,10 @@ fn input_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
 fn relation_order(relation: &Relation, names: &AnalyzerCatalog) -> Option<RowOrder> {
     let Some(subquery) = &relation.subquery else { return Some(RowOrder::Scan) };
     let order = output_order(subquery, names)?;
-    Some(if names.view_has_option(relation.oid, "security_barrier") { behind_barrier(order) } else { order })
+    Some(if names.view_has_option(relation.oid, "security_barrier") { order_after_barrier(order) } else { order })
 }
 
 /// The engine's security barrier merges the partitions of a scan as their batches arrive.
-fn behind_barrier(order: RowOrder) -> RowOrder {
+fn order_after_barrier(order: RowOrder) -> RowOrder {
     if order == RowOrder::Scan { RowOrder::Implied } else { order }
 }

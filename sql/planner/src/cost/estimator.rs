@@ -55,11 +55,11 @@ pub struct SubplanSummary {
 pub struct Estimator {
     columns: RefCell<BTreeMap<ColumnId, ColumnEstimate>>,
     /// Maps a computed column to the single column that it is computed from, whose statistics it inherits.
-    sources: RefCell<BTreeMap<ColumnId, ColumnId>>,
+    source_columns: RefCell<BTreeMap<ColumnId, ColumnId>>,
     /// The statistics objects of each table that has any, by the table's first register.
-    extended: RefCell<BTreeMap<ColumnId, Rc<ExtendedEstimate>>>,
+    extended_statistics: RefCell<BTreeMap<ColumnId, Rc<ExtendedEstimate>>>,
     subplans: RefCell<BTreeMap<usize, SubplanSummary>>,
-    alternatives: Cell<usize>,
+    alternative_count: Cell<usize>,
     pub(super) example_parameters: Vec<Value>,
 }
 
@@ -78,7 +78,7 @@ impl Estimator {
     /// Records that `column` is computed by `expr`, so that it inherits the statistics of the one column that `expr`
     /// reads.
     pub fn add_alias(&self, column: ColumnId, expr: &Expr) {
-        self.sources.borrow_mut().extend(self.only_column(expr).map(|source| (column, source)));
+        self.source_columns.borrow_mut().extend(self.only_column(expr).map(|source| (column, source)));
     }
 
     /// Sets the statistics of a column. All partitions of a table share their column ids, so a repeated call merges the
@@ -95,7 +95,7 @@ impl Estimator {
 
     /// Registers the statistics objects of the table whose first register is `table`.
     pub(crate) fn add_extended(&self, table: ColumnId, extended: Rc<ExtendedEstimate>) {
-        self.extended.borrow_mut().insert(table, extended);
+        self.extended_statistics.borrow_mut().insert(table, extended);
     }
 
     /// Undoes [`Estimator::add_column`], before a relation is planned again.
@@ -104,17 +104,17 @@ impl Estimator {
     }
 
     /// Returns whether a subquery may be planned once more, and counts the attempt against `MAX_ALTERNATIVES`.
-    pub(crate) fn allows_alternative(&self) -> bool {
-        self.alternatives.replace(self.alternatives.get() + 1) < MAX_ALTERNATIVES
+    pub(crate) fn try_count_alternative(&self) -> bool {
+        self.alternative_count.replace(self.alternative_count.get() + 1) < MAX_ALTERNATIVES
     }
 
-    fn column(&self, column: ColumnId) -> Option<ColumnEstimate> {
+    fn column_estimate(&self, column: ColumnId) -> Option<ColumnEstimate> {
         self.table_column(column).map(|(_, statistics)| statistics)
     }
 
     /// Returns the table column that `column` is or is computed from, with its statistics.
     fn table_column(&self, column: ColumnId) -> Option<(ColumnId, ColumnEstimate)> {
-        let (columns, sources) = (self.columns.borrow(), self.sources.borrow());
+        let (columns, sources) = (self.columns.borrow(), self.source_columns.borrow());
         let chain = std::iter::successors(Some(column), |column| sources.get(column).copied());
         chain.take(sources.len() + 1).find_map(|column| Some((column, *columns.get(&column)?)))
     }
@@ -124,8 +124,8 @@ impl Estimator {
     }
 
     /// Returns the statistics of the column that `expr` reads, if it reads exactly one.
-    pub(crate) fn origin(&self, expr: &Expr) -> Option<ColumnEstimate> {
-        self.column(self.only_column(expr)?)
+    pub(crate) fn source_estimate(&self, expr: &Expr) -> Option<ColumnEstimate> {
+        self.column_estimate(self.only_column(expr)?)
     }
 
     /// Returns whether `expr`, or a subquery in it, reads a column for which `is_meant` returns true.
@@ -171,15 +171,15 @@ impl Estimator {
 
     /// Returns the estimated width of a row of `columns`, in bytes.
     pub fn width(&self, columns: impl IntoIterator<Item = ColumnId>) -> f64 {
-        columns
-            .into_iter()
-            .fold(0.0, |sum, column| sum + self.column(column).map_or(UNKNOWN_WIDTH, |estimate| estimate.width))
+        columns.into_iter().fold(0.0, |sum, column| {
+            sum + self.column_estimate(column).map_or(UNKNOWN_WIDTH, |estimate| estimate.width)
+        })
     }
 
     /// Returns the estimated number of distinct values of `keys` among `rows` rows. Each key is a register, with the
     /// expression that computes it.
     pub fn groups(&self, keys: &[(ColumnId, Expr)], rows: f64) -> f64 {
-        let (mut count, mut unmeasured, extended) = (1.0, BTreeSet::new(), self.extended.borrow());
+        let (mut count, mut unmeasured, extended) = (1.0, BTreeSet::new(), self.extended_statistics.borrow());
         // For each analysed table: its rows, and its group keys, each with its register unless it is an expression.
         let mut tables = BTreeMap::<ColumnId, (f64, Vec<(Option<ColumnId>, GroupKey)>)>::new();
         let mut add = |table: ColumnId, rows: f64, key: (Option<ColumnId>, GroupKey)| {
@@ -224,18 +224,21 @@ impl Estimator {
             let most = factors.iter().copied().fold(table_rows * MAX_GROUPS_PER_ROW, f64::max);
             count *= factors.iter().product::<f64>().min(most).round();
         }
-        clamp_rows((count * self.combinations(unmeasured, UNKNOWN_DISTINCT)).min(rows))
+        clamp_rows((count * self.distinct_combinations(unmeasured, UNKNOWN_DISTINCT)).min(rows))
     }
 
     /// Returns the estimated number of distinct value combinations of `columns`. `unknown` is the number of distinct
     /// values to assume for a column without statistics.
-    pub(crate) fn combinations(&self, columns: impl IntoIterator<Item = ColumnId>, unknown: f64) -> f64 {
-        columns.into_iter().map(|column| self.column(column).map_or(unknown, |estimate| estimate.distinct)).product()
+    pub(crate) fn distinct_combinations(&self, columns: impl IntoIterator<Item = ColumnId>, unknown: f64) -> f64 {
+        columns
+            .into_iter()
+            .map(|column| self.column_estimate(column).map_or(unknown, |estimate| estimate.distinct))
+            .product()
     }
 
     /// Returns whether a column's statistics come from ANALYZE rather than from defaults.
-    pub(crate) fn is_measured(&self, column: ColumnId) -> bool {
-        self.column(column).is_some_and(|estimate| estimate.measured_in.is_some())
+    pub(crate) fn is_analyzed(&self, column: ColumnId) -> bool {
+        self.column_estimate(column).is_some_and(|estimate| estimate.measured_in.is_some())
     }
 
     /// Returns the fraction of rows that satisfy all conditions, from 0 to 1.
@@ -247,6 +250,7 @@ impl Estimator {
     /// count as constants.
     pub(crate) fn selectivity_for(&self, conditions: &[&Expr], is_own: &dyn Fn(ColumnId) -> bool) -> f64 {
         let reads_row = |expr: &Expr| self.reads(expr, is_own);
-        selectivity::Model { reads_row: &reads_row, origin: &|expr| self.origin(expr) }.all(conditions)
+        selectivity::SelectivityModel { reads_row: &reads_row, origin: &|expr| self.source_estimate(expr) }
+            .all(conditions)
     }
 }

@@ -89,7 +89,7 @@ pub fn for_rows(estimate: Estimate, rows: Option<f64>) -> f64 {
 
 /// Returns the part of the cost of `node` that is network round trips and can be batched. On the inner side of a lookup
 /// join, it is paid once per batch of outer rows.
-pub(crate) fn shared_round_trips(node: &Node) -> f64 {
+pub(crate) fn batchable_cost(node: &Node) -> f64 {
     match &*node.kind {
         NodeKind::Scan(scan) => match &scan.access {
             Access::Index(index) if index.bounds.index.is_none() || index.is_index_only => ROUND_TRIP,
@@ -97,6 +97,6 @@ pub(crate) fn shared_round_trips(node: &Node) -> f64 {
             Access::KeySet(_) | Access::Nearest(_) => 0.0,
         },
         NodeKind::Columnar(_) | NodeKind::LockRows(_) | NodeKind::ModifyTable(_) => 0.0,
-        _ => node.inputs().first().map_or(0.0, |input| shared_round_trips(input)),
+        _ => node.inputs().first().map_or(0.0, |input| batchable_cost(input)),
     }
 }

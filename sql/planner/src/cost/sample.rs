@@ -14,7 +14,7 @@ use table::statistics::TableStatistics;
 use super::{
     ColumnEstimate, Estimator, ExtendedEstimate, OPERATOR,
     estimator::{UNKNOWN_DISTINCT, UNKNOWN_WIDTH},
-    selectivity::{Model, NARROW, list_length},
+    selectivity::{NARROW, SelectivityModel, list_length},
 };
 use crate::{
     plan::ScanColumn,
@@ -48,7 +48,7 @@ pub(crate) struct TableEstimate {
     /// The statistics of each scanned column, keyed by its register (value slot), with the column's position in the
     /// table (`None` for a system column).
     columns: BTreeMap<ColumnId, (Option<usize>, ColumnEstimate)>,
-    matches: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
+    match_cache: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
 }
 
 impl TableEstimate {
@@ -80,7 +80,7 @@ impl TableEstimate {
         }));
         columns.iter().for_each(|(id, (_, estimate))| estimator.add_column(*id, *estimate));
         let (table, matches) = (Arc::clone(table), RefCell::default());
-        TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, matches }
+        TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: matches }
     }
 
     /// Returns whether `expr` reads a column of this table.
@@ -99,7 +99,7 @@ impl TableEstimate {
     }
 
     fn sampled_selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
-        let model = Model {
+        let model = SelectivityModel {
             reads_row: &|expr| self.is_read_by(expr, estimator),
             origin: &|expr| Some(self.columns.get(&estimator.only_column(expr)?)?.1),
         };
@@ -127,14 +127,14 @@ impl TableEstimate {
 
     fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<SampleMatches> {
         let statistics = self.statistics.as_ref().filter(|candidate| candidate.drawn > 0)?;
-        let mut cache = self.matches.borrow_mut();
+        let mut cache = self.match_cache.borrow_mut();
         if let Some((_, found)) = cache.iter().find(|(other, _)| other == condition) {
             return found.clone();
         }
         if cache.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
             return None;
         }
-        let found = self.run(condition, statistics, estimator, runtime);
+        let found = self.evaluate_on_sample(condition, statistics, estimator, runtime);
         // Decoding the sampled rows has switched the thread-local catalog of types, so switch back to this statement's
         // catalog.
         runtime.activate();
@@ -174,7 +174,7 @@ impl TableEstimate {
     }
 
     /// Evaluates `condition` on the sampled rows. Returns `None` on an error, which the user must not see.
-    fn run(
+    fn evaluate_on_sample(
         &self,
         condition: &Expr,
         statistics: &TableStatistics,

@@ -21,7 +21,7 @@ const NARROW_ROWS: f64 = 100.0;
 const UNKNOWN_ELEMENTS: f64 = 10.0;
 
 /// The selectivity model of one relation: which expressions read its rows, and their column statistics.
-pub(super) struct Model<'a> {
+pub(super) struct SelectivityModel<'a> {
     pub reads_row: &'a dyn Fn(&Expr) -> bool,
     pub origin: &'a dyn Fn(&Expr) -> Option<ColumnEstimate>,
 }
@@ -36,7 +36,7 @@ pub(crate) fn list_length(test: &Test) -> f64 {
     }
 }
 
-impl Model<'_> {
+impl SelectivityModel<'_> {
     /// Returns the selectivity of all `conditions`. They count as independent, except for bounds on the same
     /// expression.
     pub fn all(&self, conditions: &[&Expr]) -> f64 {
@@ -54,20 +54,20 @@ impl Model<'_> {
                     ranges.resize(ranges.len().max(at + 1), (subject, [false; 2]));
                     ranges[at].1[usize::from(strategy.is_upper_bound())] = true;
                 }
-                Some(predicate) => share *= self.predicate(&predicate).clamp(0.0, 1.0),
+                Some(predicate) => share *= self.predicate_selectivity(&predicate).clamp(0.0, 1.0),
                 None => share *= self.other_selectivity(condition),
             }
         }
         ranges.into_iter().fold(share, |share, (subject, sides)| {
-            share * if sides == [true; 2] { self.narrow(subject) } else { INEQUALITY }
+            share * if sides == [true; 2] { self.narrow_selectivity(subject) } else { INEQUALITY }
         })
     }
 
-    fn narrow(&self, subject: &Expr) -> f64 {
+    fn narrow_selectivity(&self, subject: &Expr) -> f64 {
         (self.origin)(subject).map_or(NARROW, |estimate| NARROW.min(NARROW_ROWS / estimate.table_rows))
     }
 
-    fn equality(&self, subject: &Expr) -> f64 {
+    fn equality_selectivity(&self, subject: &Expr) -> f64 {
         match (self.origin)(subject) {
             _ if subject.ty == oid::BOOL => 0.5,
             Some(estimate) => (1.0 - estimate.null_share) / estimate.distinct,
@@ -75,17 +75,17 @@ impl Model<'_> {
         }
     }
 
-    fn predicate(&self, Predicate { subject, test, .. }: &Predicate) -> f64 {
+    fn predicate_selectivity(&self, Predicate { subject, test, .. }: &Predicate) -> f64 {
         let nulls = || (self.origin)(subject).map_or(NARROW, |estimate| estimate.null_share);
         match test {
             Test::Compare(Strategy::NotEqual, _) | Test::CompareAcross(Strategy::NotEqual, _) => {
-                1.0 - self.equality(subject) - nulls()
+                1.0 - self.equality_selectivity(subject) - nulls()
             }
             Test::IsNull(true) => nulls(),
             Test::IsNull(false) => 1.0 - nulls(),
             Test::Operator(name, _) if name.starts_with('!') || *name == "<>" => 1.0 - NARROW,
-            Test::Operator(..) => self.narrow(subject),
-            _ => list_length(test) * self.equality(subject),
+            Test::Operator(..) => self.narrow_selectivity(subject),
+            _ => list_length(test) * self.equality_selectivity(subject),
         }
     }
 
@@ -97,12 +97,14 @@ impl Model<'_> {
             }
             (ExprKind::ScalarArrayOp { any: false, .. } | ExprKind::Distinct { not: false, .. }, _) => 1.0 - NARROW,
             _ if !(self.reads_row)(condition) => 0.5,
-            (ExprKind::ScalarArrayOp { args, .. }, _) => {
-                args.first().map_or(1.0, |subject| (UNKNOWN_ELEMENTS * self.equality(subject)).min(INEQUALITY))
+            (ExprKind::ScalarArrayOp { args, .. }, _) => args
+                .first()
+                .map_or(1.0, |subject| (UNKNOWN_ELEMENTS * self.equality_selectivity(subject)).min(INEQUALITY)),
+            (ExprKind::Distinct { args, .. }, _) => {
+                args.iter().map(|side| self.equality_selectivity(side)).fold(1.0, f64::min)
             }
-            (ExprKind::Distinct { args, .. }, _) => args.iter().map(|side| self.equality(side)).fold(1.0, f64::min),
             (_, Some((operator, left, right))) => match operator.strategy {
-                Some(Strategy::Equal) => self.equality(left).min(self.equality(right)),
+                Some(Strategy::Equal) => self.equality_selectivity(left).min(self.equality_selectivity(right)),
                 Some(Strategy::NotEqual) => 1.0 - NARROW,
                 Some(_) => INEQUALITY,
                 None => NARROW,

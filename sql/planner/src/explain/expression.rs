@@ -17,7 +17,7 @@ use crate::plan::{Access, ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, Su
 /// contain two more references, so the text could otherwise grow exponentially.
 const MAX_EXPANSIONS: usize = 64;
 
-enum Definition<'a> {
+enum ColumnDefinition<'a> {
     Expr(&'a Expr),
     /// An output column of a set operation. It is shown as the given column of the operation's first input.
     Copy(ColumnId),
@@ -27,7 +27,7 @@ enum Definition<'a> {
 pub(super) struct ExprWriter<'a> {
     plan: &'a Plan,
     runtime: &'a Runtime<'a>,
-    definitions: BTreeMap<ColumnId, Definition<'a>>,
+    definitions: BTreeMap<ColumnId, ColumnDefinition<'a>>,
     /// Whether column names are qualified with their relation's name.
     is_qualified: bool,
     is_verbose: bool,
@@ -70,8 +70,9 @@ impl<'a> ExprWriter<'a> {
                 _ => {}
             }
         }
-        let copies = copies.into_iter().map(|(to, from)| (to, Definition::Copy(from)));
-        let definitions = copies.chain(exprs.into_iter().map(|(id, expr)| (id, Definition::Expr(expr)))).collect();
+        let copies = copies.into_iter().map(|(to, from)| (to, ColumnDefinition::Copy(from)));
+        let definitions =
+            copies.chain(exprs.into_iter().map(|(id, expr)| (id, ColumnDefinition::Expr(expr)))).collect();
         ExprWriter { plan, runtime, definitions, is_qualified: leaves > 1, is_verbose }
     }
 
@@ -91,24 +92,24 @@ impl<'a> ExprWriter<'a> {
     }
 
     /// Formats an expression. `scanned` is the relation whose columns need no qualifier.
-    fn expr_within(&self, expr: &Expr, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
+    fn format_expr(&self, expr: &Expr, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
         let reference = |expr: &Expr| match expr.kind {
             ExprKind::SubColumn(id) => {
                 let is_hashed =
                     self.plan.subplans.get(id).is_some_and(|subplan| matches!(subplan.kind, SubplanKind::Hashed(_)));
                 format!("({}{})", if is_hashed { "hashed " } else { "" }, self.subplan_name(id))
             }
-            _ => as_column(expr).map(|id| self.column_within(id, scanned, expansions)).unwrap_or_default(),
+            _ => as_column(expr).map(|id| self.format_column(id, scanned, expansions)).unwrap_or_default(),
         };
         ExprPrinter { runtime: self.runtime, reference: &reference }.text(expr)
     }
 
-    fn column_within(&self, id: ColumnId, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
+    fn format_column(&self, id: ColumnId, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
         let definition =
             self.definitions.get(&id).filter(|_| expansions.replace(expansions.get() + 1) < MAX_EXPANSIONS);
         let column = match (definition, self.plan.columns.get(id.index())) {
-            (Some(Definition::Expr(expr)), _) => return self.expr_within(expr, scanned, expansions),
-            (Some(Definition::Copy(from)), _) => return self.column_within(*from, scanned, expansions),
+            (Some(ColumnDefinition::Expr(expr)), _) => return self.format_expr(expr, scanned, expansions),
+            (Some(ColumnDefinition::Copy(from)), _) => return self.format_column(*from, scanned, expansions),
             (None, Some(column)) if !column.name.is_empty() => column,
             _ => return "?column?".to_owned(),
         };
@@ -123,16 +124,18 @@ impl<'a> ExprWriter<'a> {
     }
 
     pub fn expr(&self, expr: &Expr) -> String {
-        self.expr_within(expr, None, &Cell::new(0))
+        self.format_expr(expr, None, &Cell::new(0))
     }
 
     pub fn columns(&self, columns: impl IntoIterator<Item = ColumnId>) -> Vec<String> {
-        columns.into_iter().map(|id| self.column_within(id, None, &Cell::new(0))).collect()
+        columns.into_iter().map(|id| self.format_column(id, None, &Cell::new(0))).collect()
     }
 
     /// Formats conditions as one AND.
     pub fn conjunction<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>, scanned: Option<&str>) -> Property {
-        and(conditions.into_iter().map(|condition| self.expr_within(condition, scanned, &Cell::new(0))).collect())
+        join_with_and(
+            conditions.into_iter().map(|condition| self.format_expr(condition, scanned, &Cell::new(0))).collect(),
+        )
     }
 
     pub fn conditions(&self, conditions: &[Scalar], scanned: Option<&str>) -> Property {
@@ -140,10 +143,11 @@ impl<'a> ExprWriter<'a> {
     }
 
     pub fn join_keys(&self, keys: &[JoinKey]) -> Property {
-        and(keys
-            .iter()
-            .map(|key| format!("({} = {})", self.expr(key.outer.expr()), self.expr(key.inner.expr())))
-            .collect())
+        join_with_and(
+            keys.iter()
+                .map(|key| format!("({} = {})", self.expr(key.outer.expr()), self.expr(key.inner.expr())))
+                .collect(),
+        )
     }
 
     /// Formats grouping keys, without sort directions.
@@ -162,6 +166,6 @@ impl<'a> ExprWriter<'a> {
     }
 }
 
-fn and(parts: Vec<String>) -> Property {
+fn join_with_and(parts: Vec<String>) -> Property {
     Property::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
 }

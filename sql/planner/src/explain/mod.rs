@@ -114,7 +114,7 @@ impl From<usize> for Property {
 
 impl Property {
     /// Formats the value without quotes or unit.
-    fn plain(&self) -> String {
+    fn to_plain_text(&self) -> String {
         match self {
             Property::Text(text) => text.clone(),
             Property::Number(number, places) => format!("{number:.places$}"),
@@ -149,13 +149,13 @@ impl ExplainNode {
     }
 
     /// Adds a property, unless its value is empty.
-    fn with(mut self, key: &'static str, value: Property) -> Self {
-        self.properties.extend((!value.plain().is_empty()).then_some((key, value)));
+    fn with_property(mut self, key: &'static str, value: Property) -> Self {
+        self.properties.extend((!value.to_plain_text().is_empty()).then_some((key, value)));
         self
     }
 
     /// Returns the node's estimates and metrics. The metrics are averaged over its loops.
-    fn figures(&self, options: Options) -> Properties {
+    fn estimates_and_metrics(&self, options: Options) -> Properties {
         let mut all = Vec::new();
         if let Some(Estimate { rows, width, startup, total }) = self.estimate.filter(|_| options.costs) {
             all.extend([("Startup Cost", Property::Number(startup, 2)), ("Total Cost", Property::Number(total, 2))]);
@@ -177,7 +177,7 @@ impl ExplainNode {
 /// Returns the rows of EXPLAIN's result. Rewrite rules may have turned the statement into any number of queries.
 pub fn render(queries: &[ExplainQuery], options: Options) -> Vec<String> {
     match options.format {
-        Format::Text => text::lines(queries, options),
-        _ => vec![structured::document(queries, options)],
+        Format::Text => text::format_lines(queries, options),
+        _ => vec![structured::format_document(queries, options)],
     }
 }

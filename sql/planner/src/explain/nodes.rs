@@ -4,8 +4,8 @@ use pg::{plan_text::function_name, tree::ExprKind};
 
 use super::{
     ExplainNode, Property,
-    scans::on,
-    tree::{TreeBuilder, filter_key},
+    scans::with_target,
+    tree::{TreeBuilder, filter_label},
 };
 use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict};
 
@@ -17,49 +17,53 @@ impl TreeBuilder<'_> {
             NodeKind::Scan(scan) => self.scan(scan),
             NodeKind::SystemScan(scan) => self.system_scan(scan),
             NodeKind::Values(values) => match values.rows.len() {
-                0 => new("Result").with("One-Time Filter", "false".into()),
+                0 => new("Result").with_property("One-Time Filter", "false".into()),
                 1 => new("Result"),
                 _ => new("Values Scan").titled("Values Scan on \"*VALUES*\"".to_owned(), "Alias", "*VALUES*"),
             },
             NodeKind::FunctionScan(scan) => self.function_scan(scan),
             NodeKind::CteScan(scan) => {
-                on(new("CTE Scan"), "CTE Name", None, &self.input.plan.ctes[scan.cte].name, &scan.alias)
+                with_target(new("CTE Scan"), "CTE Name", None, &self.input.plan.ctes[scan.cte].name, &scan.alias)
             }
-            NodeKind::WorkTableScan(scan) => on(new("WorkTable Scan"), "CTE Name", None, &scan.alias, &scan.alias),
+            NodeKind::WorkTableScan(scan) => {
+                with_target(new("WorkTable Scan"), "CTE Name", None, &scan.alias, &scan.alias)
+            }
             NodeKind::TransitionScan(scan) => {
-                on(new("Named Tuplestore Scan"), "Tuplestore Name", None, &scan.name, &scan.name)
+                with_target(new("Named Tuplestore Scan"), "Tuplestore Name", None, &scan.name, &scan.name)
             }
             NodeKind::Filter(filter) => {
-                new("Result").with(filter_key(filter), writer.conditions(&filter.conditions, None))
+                new("Result").with_property(filter_label(filter), writer.conditions(&filter.conditions, None))
             }
             NodeKind::Project(_) => new("Result"),
             NodeKind::Columnar(_) => new("Columnar"),
             NodeKind::ProjectSet(_) => new("ProjectSet"),
             NodeKind::Limit(_) => new("Limit"),
             NodeKind::Sort(sort) => new(if sort.presorted > 0 { "Incremental Sort" } else { "Sort" })
-                .with("Sort Key", writer.sort_keys(&sort.keys))
-                .with("Presorted Key", writer.group_keys(&sort.keys[..sort.presorted])),
+                .with_property("Sort Key", writer.sort_keys(&sort.keys))
+                .with_property("Presorted Key", writer.group_keys(&sort.keys[..sort.presorted])),
             NodeKind::Distinct(distinct) if distinct.is_sorted => new("Unique"),
             NodeKind::Distinct(distinct) => {
-                grouping("HashAggregate", "Hashed").with("Group Key", writer.group_keys(&distinct.keys))
+                aggregate_node("HashAggregate", "Hashed").with_property("Group Key", writer.group_keys(&distinct.keys))
             }
             NodeKind::Aggregate(aggregate) => self.aggregate(aggregate),
             NodeKind::Window(_) => new("WindowAgg"),
             NodeKind::NestedLoop(nested_loop) => {
-                let explain_node = join("Nested Loop", nested_loop.join_type)
-                    .with("Join Filter", writer.conditions(&nested_loop.conditions, None));
+                let explain_node = join_node("Nested Loop", nested_loop.join_type)
+                    .with_property("Join Filter", writer.conditions(&nested_loop.conditions, None));
                 if nested_loop.is_batched {
-                    explain_node.with("Batched Lookups", Property::Bool(true))
+                    explain_node.with_property("Batched Lookups", Property::Bool(true))
                 } else {
                     explain_node
                 }
             }
-            NodeKind::HashJoin(hash_join) => join("Hash Join", hash_join.join_type)
-                .with("Hash Cond", writer.join_keys(&hash_join.keys))
-                .with("Join Filter", writer.conditions(&hash_join.conditions, None)),
+            NodeKind::HashJoin(hash_join) => join_node("Hash Join", hash_join.join_type)
+                .with_property("Hash Cond", writer.join_keys(&hash_join.keys))
+                .with_property("Join Filter", writer.conditions(&hash_join.conditions, None)),
             NodeKind::Materialize(_) => new("Materialize"),
-            NodeKind::Memoize(memoize) => new("Memoize")
-                .with("Cache Key", Property::Text(writer.columns(memoize.input.outer_columns.clone()).join(", "))),
+            NodeKind::Memoize(memoize) => new("Memoize").with_property(
+                "Cache Key",
+                Property::Text(writer.columns(memoize.input.outer_columns.clone()).join(", ")),
+            ),
             NodeKind::Append(append) => self.append(append),
             NodeKind::SetOp(set) => {
                 let command =
@@ -81,31 +85,31 @@ impl TreeBuilder<'_> {
         };
         let calls =
             scan.calls.iter().filter(|_| self.input.options.verbose).map(|(call, _)| self.writer.expr(call.expr()));
-        on(ExplainNode::new("Function Scan"), "Function Name", None, name, &scan.alias)
-            .with("Function Call", Property::Text(Vec::from_iter(calls).join(", ")))
+        with_target(ExplainNode::new("Function Scan"), "Function Name", None, name, &scan.alias)
+            .with_property("Function Call", Property::Text(Vec::from_iter(calls).join(", ")))
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
         let explain_node = match aggregate.is_sorted {
-            _ if aggregate.keys.is_empty() => grouping("Aggregate", "Plain"),
-            true => grouping("GroupAggregate", "Sorted"),
-            false => grouping("HashAggregate", "Hashed"),
+            _ if aggregate.keys.is_empty() => aggregate_node("Aggregate", "Plain"),
+            true => aggregate_node("GroupAggregate", "Sorted"),
+            false => aggregate_node("HashAggregate", "Hashed"),
         };
         let sets = aggregate.grouping_sets.iter().flat_map(|all| &all.sets);
         let sets = sets.map(|set| {
             format!("({})", self.writer.columns(set.iter().map(|at| aggregate.keys[*at].column)).join(", "))
         });
         explain_node
-            .with("Group Key", self.writer.group_keys(&aggregate.keys))
-            .with("Key Sets", Property::List(sets.collect()))
+            .with_property("Group Key", self.writer.group_keys(&aggregate.keys))
+            .with_property("Key Sets", Property::List(sets.collect()))
     }
 
     fn append(&self, append: &Append) -> ExplainNode {
         let values =
             append.pruning.iter().flat_map(|pruning| pruning.scalars()).map(|value| self.writer.expr(value.expr()));
         ExplainNode::new(if append.merge_keys.is_empty() { "Append" } else { "Merge Append" })
-            .with("Sort Key", self.writer.sort_keys(&append.merge_keys))
-            .with("Pruned By", Property::List(values.collect()))
+            .with_property("Sort Key", self.writer.sort_keys(&append.merge_keys))
+            .with_property("Pruned By", Property::List(values.collect()))
     }
 
     fn modify_table(&self, modify: &ModifyTable) -> ExplainNode {
@@ -118,19 +122,19 @@ impl TreeBuilder<'_> {
             Some(OnConflict::Update { condition, .. }) => ("UPDATE", condition.as_slice()),
         };
         explain_node
-            .with("Conflict Resolution", resolution.into())
-            .with("Conflict Arbiter Indexes", Property::List(relation.arbiters.clone().unwrap_or_default()))
-            .with("Conflict Filter", self.writer.conditions(condition, Some("")))
+            .with_property("Conflict Resolution", resolution.into())
+            .with_property("Conflict Arbiter Indexes", Property::List(relation.arbiters.clone().unwrap_or_default()))
+            .with_property("Conflict Filter", self.writer.conditions(condition, Some("")))
     }
 }
 
-fn grouping(title: &str, strategy: &str) -> ExplainNode {
+fn aggregate_node(title: &str, strategy: &str) -> ExplainNode {
     let mut explain_node = ExplainNode::new("Aggregate").titled(title.to_owned(), "Strategy", strategy);
     explain_node.identity.push(("Partial Mode", "Simple".into()));
     explain_node
 }
 
-fn join(node_type: &str, join_type: JoinType) -> ExplainNode {
+fn join_node(node_type: &str, join_type: JoinType) -> ExplainNode {
     let title = match join_type {
         JoinType::Inner => node_type.to_owned(),
         other => format!("{} {other:?} Join", node_type.trim_end_matches(" Join")),

@@ -11,7 +11,7 @@ use crate::plan::{
 
 /// Appends the table or function that a node reads or writes to its title, as in `Seq Scan on orders o`. `key` is the
 /// property that holds `name` in the JSON, YAML and XML formats.
-pub(super) fn on(
+pub(super) fn with_target(
     mut node: ExplainNode,
     key: &'static str,
     schema: Option<&str>,
@@ -34,7 +34,7 @@ fn index_name<'a>(scan: &'a Scan, bounds: &'a IndexBounds) -> &'a str {
 }
 
 /// Returns the node of a scan of this kind that reads the index `name`.
-fn using_index(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
+fn index_scan_node(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
     let title = format!("{kind}{} using {}", if is_backward { " Backward" } else { "" }, quoted(name));
     let mut explain_node =
         ExplainNode::new(kind).titled(title, "Scan Direction", if is_backward { "Backward" } else { "Forward" });
@@ -44,15 +44,19 @@ fn using_index(kind: &str, name: &str, is_backward: bool) -> ExplainNode {
 
 impl TreeBuilder<'_> {
     pub(super) fn on_relation(&self, node: ExplainNode, schema: &str, name: &str, alias: &str) -> ExplainNode {
-        on(node, "Relation Name", self.input.options.verbose.then_some(schema), name, alias)
+        with_target(node, "Relation Name", self.input.options.verbose.then_some(schema), name, alias)
     }
 
     pub(super) fn scan(&self, scan: &Scan) -> ExplainNode {
         let (explain_node, regions) = match &scan.access {
-            Access::Index(index) => (self.index_scan(scan, index), self.regions(&index.bounds)),
+            Access::Index(index) => (self.index_scan(scan, index), self.describe_regions(&index.bounds)),
             Access::Nearest(search) => {
                 let order = self.writer.conjunction([&search.distance.expr], Some(&scan.alias));
-                (using_index("Index Scan", &search.index.descriptor.name, false).with("Order By", order), Vec::new())
+                (
+                    index_scan_node("Index Scan", &search.index.descriptor.name, false)
+                        .with_property("Order By", order),
+                    Vec::new(),
+                )
             }
             Access::KeySet(set) => {
                 let children = vec![("Outer", self.key_set(scan, set))];
@@ -60,8 +64,8 @@ impl TreeBuilder<'_> {
             }
         };
         self.on_relation(explain_node, &scan.table.schema, &scan.table.name, &scan.alias)
-            .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
-            .with("Placement", Property::Lines(regions))
+            .with_property("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
+            .with_property("Placement", Property::Lines(regions))
     }
 
     fn index_scan(&self, scan: &Scan, index: &IndexScan) -> ExplainNode {
@@ -70,18 +74,18 @@ impl TreeBuilder<'_> {
             let seed = sample.seed.as_ref().map(|seed| format!(" REPEATABLE ({})", self.writer.expr(seed.expr())));
             let (method, share) = (function_name(sample.handler), self.writer.expr(sample.percentage.expr()));
             let sampling = format!("{method} ({share}){}", seed.unwrap_or_default());
-            return ExplainNode::new("Sample Scan").with("Sampling", Property::Text(sampling));
+            return ExplainNode::new("Sample Scan").with_property("Sampling", Property::Text(sampling));
         } else if bounds.index.is_none() && bounds.is_unbounded() && !is_backward {
             return ExplainNode::new("Seq Scan");
         }
         let kind = if *is_index_only { "Index Only Scan" } else { "Index Scan" };
-        let explain_node = using_index(kind, index_name(scan, bounds), *is_backward);
+        let explain_node = index_scan_node(kind, index_name(scan, bounds), *is_backward);
         let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
-        explain_node.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
+        explain_node.with_property("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
     /// Describes the regions that a scan will read, if its bounds are known without running anything.
-    fn regions(&self, bounds: &IndexBounds) -> Vec<String> {
+    fn describe_regions(&self, bounds: &IndexBounds) -> Vec<String> {
         let input = self.input;
         let is_known = |value: &Scalar| match value.expr().kind {
             ExprKind::Param(number) => number <= input.parameters.len(),
@@ -100,11 +104,11 @@ impl TreeBuilder<'_> {
             KeySet::Index(bounds) => (index_name(scan, bounds), &bounds.conditions[..]),
             KeySet::Terms(search) => (search.index.descriptor.name.as_str(), std::slice::from_ref(&search.condition)),
             KeySet::RowKey(_) => {
-                return ExplainNode::new("Tid Scan").with("TID Cond", Property::Text("CURRENT OF".to_owned()));
+                return ExplainNode::new("Tid Scan").with_property("TID Cond", Property::Text("CURRENT OF".to_owned()));
             }
             KeySet::Ctid(value) => {
                 let condition = format!("(ctid = {})", self.writer.expr(value.expr()));
-                return ExplainNode::new("Tid Scan").with("TID Cond", Property::Text(condition));
+                return ExplainNode::new("Tid Scan").with_property("TID Cond", Property::Text(condition));
             }
             KeySet::And(parts) | KeySet::Or(parts) => {
                 let children = parts.iter().map(|part| ("Member", self.key_set(scan, part))).collect();
@@ -114,7 +118,7 @@ impl TreeBuilder<'_> {
         };
         ExplainNode::new("Bitmap Index Scan")
             .titled(format!("Bitmap Index Scan on {}", quoted(name)), "Index Name", name)
-            .with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
+            .with_property("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
     pub(super) fn system_scan(&self, scan: &SystemScan) -> ExplainNode {
@@ -123,13 +127,13 @@ impl TreeBuilder<'_> {
             SystemRelation::Sequence(sequence) => (&sequence.schema, &sequence.name),
         };
         self.on_relation(ExplainNode::new("System Scan"), schema, name, &scan.alias)
-            .with("Lookup Column", scan.key.as_ref().map_or("", |key| &key.column).into())
-            .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
+            .with_property("Lookup Column", scan.key.as_ref().map_or("", |key| &key.column).into())
+            .with_property("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
     }
 
     /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to
     /// show.
-    pub(super) fn columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
+    pub(super) fn describe_columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
         let (mut explain_node, measured) = (self.describe(node), self.input.instrumentation);
         let operators = measured.get(node.id).and_then(|instrumentation| instrumentation.columnar.as_ref());
         explain_node.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));

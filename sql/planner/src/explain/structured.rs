@@ -9,22 +9,22 @@ enum Element {
     Array(&'static str, Vec<Element>),
 }
 
-pub(super) fn document(queries: &[ExplainQuery], options: Options) -> String {
+pub(super) fn format_document(queries: &[ExplainQuery], options: Options) -> String {
     let query = |query: &ExplainQuery| {
-        let plan = ("Plan", node(&query.plan, None, options));
-        Element::Object([plan].into_iter().chain(leaves(query.summary.clone())).collect())
+        let plan = ("Plan", node_element(&query.plan, None, options));
+        Element::Object([plan].into_iter().chain(property_elements(query.summary.clone())).collect())
     };
     let all = Element::Array("Query", queries.iter().map(query).collect());
     match options.format {
         Format::Xml => {
-            format!("<explain xmlns=\"http://www.postgresql.org/2009/explain\">{}</explain>", xml(&all, "\n"))
+            format!("<explain xmlns=\"http://www.postgresql.org/2009/explain\">{}</explain>", format_xml(&all, "\n"))
         }
-        Format::Yaml => yaml(&all, "\n").trim_start().to_owned(),
-        _ => json(&all, "\n"),
+        Format::Yaml => format_yaml(&all, "\n").trim_start().to_owned(),
+        _ => format_json(&all, "\n"),
     }
 }
 
-fn leaves(properties: Properties) -> impl Iterator<Item = (&'static str, Element)> {
+fn property_elements(properties: Properties) -> impl Iterator<Item = (&'static str, Element)> {
     properties.into_iter().map(|(key, value)| match value {
         Property::Pairs(pairs) => {
             let fields = pairs.into_iter().map(|(name, value)| (name, Element::Leaf(Property::Text(value))));
@@ -34,7 +34,7 @@ fn leaves(properties: Properties) -> impl Iterator<Item = (&'static str, Element
     })
 }
 
-fn node(explain_node: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {
+fn node_element(explain_node: &ExplainNode, relationship: Option<&str>, options: Options) -> Element {
     let mut properties = Properties::from_iter(explain_node.identity.first().cloned());
     properties.extend(relationship.map(|name| ("Parent Relationship", name.into())));
     properties.extend(explain_node.subplan_name.as_deref().map(|name| ("Subplan Name", name.into())));
@@ -45,67 +45,70 @@ fn node(explain_node: &ExplainNode, relationship: Option<&str>, options: Options
             .iter()
             .skip(1)
             .cloned()
-            .chain(explain_node.figures(options))
+            .chain(explain_node.estimates_and_metrics(options))
             .chain(explain_node.properties.clone()),
     );
     let children = Vec::from_iter(
-        explain_node.children.iter().map(|(relationship, child)| node(child, Some(relationship), options)),
+        explain_node.children.iter().map(|(relationship, child)| node_element(child, Some(relationship), options)),
     );
     let plans = (!children.is_empty()).then_some(("Plans", Element::Array("Plan", children)));
-    Element::Object(leaves(properties).chain(plans).collect())
+    Element::Object(property_elements(properties).chain(plans).collect())
 }
 
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 /// Formats an element as JSON. As in `yaml` and `xml`, `newline` is a line break plus the element's indentation.
-fn json(element: &Element, newline: &str) -> String {
+fn format_json(element: &Element, newline: &str) -> String {
     let inner = format!("{newline}  ");
     match element {
-        Element::Leaf(Property::Text(text)) => quoted(text),
+        Element::Leaf(Property::Text(text)) => quote(text),
         Element::Leaf(Property::List(items) | Property::Lines(items)) => {
-            format!("[{}]", Vec::from_iter(items.iter().map(|item| quoted(item))).join(", "))
+            format!("[{}]", Vec::from_iter(items.iter().map(|item| quote(item))).join(", "))
         }
-        Element::Leaf(other) => other.plain(),
+        Element::Leaf(other) => other.to_plain_text(),
         Element::Object(fields) => {
-            let fields =
-                Vec::from_iter(fields.iter().map(|(key, value)| format!("{inner}\"{key}\": {}", json(value, &inner))));
+            let fields = Vec::from_iter(
+                fields.iter().map(|(key, value)| format!("{inner}\"{key}\": {}", format_json(value, &inner))),
+            );
             format!("{{{}{newline}}}", fields.join(","))
         }
         Element::Array(_, items) => {
-            let items = Vec::from_iter(items.iter().map(|item| format!("{inner}{}", json(item, &inner))));
+            let items = Vec::from_iter(items.iter().map(|item| format!("{inner}{}", format_json(item, &inner))));
             format!("[{}{newline}]", items.join(","))
         }
     }
 }
 
-fn yaml(element: &Element, newline: &str) -> String {
+fn format_yaml(element: &Element, newline: &str) -> String {
     let inner = format!("{newline}  ");
     let parts: Vec<String> = match element {
         Element::Leaf(Property::List(items) | Property::Lines(items)) => {
-            items.iter().map(|item| format!("{newline}- {}", quoted(item))).collect()
+            items.iter().map(|item| format!("{newline}- {}", quote(item))).collect()
         }
-        Element::Leaf(_) => return json(element, newline),
+        Element::Leaf(_) => return format_json(element, newline),
         Element::Object(fields) => {
-            fields.iter().map(|(key, value)| format!("{newline}{key}: {}", yaml(value, &inner))).collect()
+            fields.iter().map(|(key, value)| format!("{newline}{key}: {}", format_yaml(value, &inner))).collect()
         }
         Element::Array(_, items) => {
-            items.iter().map(|item| format!("{newline}- {}", yaml(item, &inner).trim_start())).collect()
+            items.iter().map(|item| format!("{newline}- {}", format_yaml(item, &inner).trim_start())).collect()
         }
     };
     parts.concat()
 }
 
-fn xml(element: &Element, newline: &str) -> String {
+fn format_xml(element: &Element, newline: &str) -> String {
     let inner = format!("{newline}  ");
     let tagged =
-        |key: &str, value: &Element| format!("{inner}<{0}>{1}</{0}>", key.replace(' ', "-"), xml(value, &inner));
+        |key: &str, value: &Element| format!("{inner}<{0}>{1}</{0}>", key.replace(' ', "-"), format_xml(value, &inner));
     let children: String = match element {
         Element::Leaf(Property::List(items) | Property::Lines(items)) => {
             items.iter().map(|item| tagged("Item", &Element::Leaf(item.as_str().into()))).collect()
         }
-        Element::Leaf(other) => return other.plain().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
+        Element::Leaf(other) => {
+            return other.to_plain_text().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+        }
         Element::Object(fields) => fields.iter().map(|(key, value)| tagged(key, value)).collect(),
         Element::Array(tag, items) => items.iter().map(|item| tagged(tag, item)).collect(),
     };

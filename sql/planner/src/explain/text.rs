@@ -2,7 +2,7 @@
 
 use super::{ExplainNode, ExplainQuery, Options, Properties, Property};
 
-pub(super) fn lines(queries: &[ExplainQuery], options: Options) -> Vec<String> {
+pub(super) fn format_lines(queries: &[ExplainQuery], options: Options) -> Vec<String> {
     let mut lines = Vec::from_iter(queries.is_empty().then(|| "Query rewrites to nothing".to_owned()));
     for (at, query) in queries.iter().enumerate() {
         lines.extend((at > 0).then(String::new));
@@ -18,14 +18,15 @@ fn add_node(node: &ExplainNode, mut indent: usize, options: Options, lines: &mut
         indent += 2;
     }
     let arrow = if indent == 0 { "" } else { "->  " };
-    lines.push(format!("{:indent$}{arrow}{}{}", "", node.title, figures(node, options)));
+    lines.push(format!("{:indent$}{arrow}{}{}", "", node.title, format_costs_and_actuals(node, options)));
     indent += arrow.len() + 2;
     add_properties(&node.properties, indent, lines);
     node.children.iter().for_each(|(_, child)| add_node(child, indent, options, lines));
 }
 
-fn figures(node: &ExplainNode, options: Options) -> String {
-    let values = |options| Vec::from_iter(node.figures(options).iter().map(|(_, value)| value.plain()));
+fn format_costs_and_actuals(node: &ExplainNode, options: Options) -> String {
+    let values =
+        |options| Vec::from_iter(node.estimates_and_metrics(options).iter().map(|(_, value)| value.to_plain_text()));
     let estimate = match &values(Options { analyze: false, ..options })[..] {
         [startup, total, rows, width] => format!("  (cost={startup}..{total} rows={rows} width={width})"),
         _ => String::new(),
@@ -47,8 +48,8 @@ fn add_properties(properties: &Properties, indent: usize, lines: &mut Vec<String
                 lines.extend(property_lines.iter().map(|line| format!("{:indent$}{line}", "")))
             }
             Property::Pairs(pairs) if pairs.is_empty() => {}
-            Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.plain())),
-            _ => lines.push(format!("{:indent$}{key}: {}", "", value.plain())),
+            Property::Time(_) => lines.push(format!("{:indent$}{key}: {} ms", "", value.to_plain_text())),
+            _ => lines.push(format!("{:indent$}{key}: {}", "", value.to_plain_text())),
         }
     }
 }

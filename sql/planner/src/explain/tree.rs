@@ -53,18 +53,18 @@ impl PlanExplainer<'_> {
 
 impl TreeBuilder<'_> {
     pub fn node(&mut self, node: &Node, output: &[ColumnId]) -> ExplainNode {
-        let mut explain_node = self.without_output(node);
+        let mut explain_node = self.build_without_output(node);
         if self.input.options.verbose && !output.is_empty() {
             explain_node.properties.insert(0, ("Output", Property::List(self.writer.columns(output.iter().copied()))));
         }
         explain_node
     }
 
-    fn without_output(&mut self, node: &Node) -> ExplainNode {
+    fn build_without_output(&mut self, node: &Node) -> ExplainNode {
         let mut explain_node = match &*node.kind {
-            NodeKind::Project(project) => self.without_output(&project.input),
-            NodeKind::Filter(filter) if let Some(explain_node) = self.with_filter(filter) => explain_node,
-            NodeKind::Columnar(scan) => self.columnar(node, scan),
+            NodeKind::Project(project) => self.build_without_output(&project.input),
+            NodeKind::Filter(filter) if let Some(explain_node) = self.inline_filter(filter) => explain_node,
+            NodeKind::Columnar(scan) => self.describe_columnar(node, scan),
             _ => {
                 let mut explain_node = self.describe(node);
                 explain_node.children.extend(self.inputs(node));
@@ -87,7 +87,7 @@ impl TreeBuilder<'_> {
 
     /// Shows a Filter node as a `Filter:` line of its input node, if PostgreSQL does so for that kind of input. Returns
     /// `None` otherwise.
-    fn with_filter(&mut self, filter: &Filter) -> Option<ExplainNode> {
+    fn inline_filter(&mut self, filter: &Filter) -> Option<ExplainNode> {
         let scanned = match &*filter.input.kind {
             NodeKind::Values(values) if filter.is_one_time && values.columns.is_empty() => None,
             _ if filter.is_one_time => return None,
@@ -99,8 +99,8 @@ impl TreeBuilder<'_> {
             _ => return None,
         };
         Some(
-            self.without_output(&filter.input)
-                .with(filter_key(filter), self.writer.conditions(&filter.conditions, scanned)),
+            self.build_without_output(&filter.input)
+                .with_property(filter_label(filter), self.writer.conditions(&filter.conditions, scanned)),
         )
     }
 
@@ -111,7 +111,7 @@ impl TreeBuilder<'_> {
             all.push(match &*node.kind {
                 NodeKind::Append(_) => ("Member", explain_node),
                 _ if at == 0 => ("Outer", explain_node),
-                NodeKind::HashJoin(_) => ("Inner", hash(explain_node)),
+                NodeKind::HashJoin(_) => ("Inner", hash_node(explain_node)),
                 _ => ("Inner", explain_node),
             });
         }
@@ -130,12 +130,12 @@ impl TreeBuilder<'_> {
     }
 }
 
-pub(super) fn filter_key(filter: &Filter) -> &'static str {
+pub(super) fn filter_label(filter: &Filter) -> &'static str {
     if filter.is_one_time { "One-Time Filter" } else { "Filter" }
 }
 
 /// Wraps a hash join's inner input in a Hash node, as PostgreSQL shows it.
-fn hash(input: ExplainNode) -> ExplainNode {
+fn hash_node(input: ExplainNode) -> ExplainNode {
     ExplainNode {
         estimate: input.estimate.map(|estimate| crate::plan::Estimate { startup: estimate.total, ..estimate }),
         actual: input.actual.clone().map(|actual| Instrumentation { startup: actual.total, ..actual }),

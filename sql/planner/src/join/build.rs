@@ -8,12 +8,12 @@ use pg::{eval::as_column, tree::Expr};
 use super::{
     JoinHost,
     graph::hash_equality,
-    method::{Method, hash_join},
+    method::{JoinMethod, estimate_hash_join},
     relation::Relation,
-    search::{Candidate, Search, Step},
+    search::{JoinCandidate, JoinSearch, JoinStep},
 };
 use crate::{
-    access::{Condition, PathGoal, Request, in_test_order},
+    access::{Condition, PathGoal, PathRequest, sort_by_cost},
     cost,
     plan::{
         ColumnId, Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node,
@@ -27,38 +27,40 @@ fn join_key(condition: &Condition, inner: usize) -> Option<JoinKey> {
     Some(JoinKey { outer: Scalar::new(sides[1 - inner].clone()), inner: Scalar::new(sides[inner].clone()), order })
 }
 
-impl Search<'_> {
-    pub(super) fn build(&self, candidate: &Candidate) -> Node {
+impl JoinSearch<'_> {
+    pub(super) fn build(&self, candidate: &JoinCandidate) -> Node {
         let (input, inner_estimate) = (Node::clone(&candidate.inner), candidate.inner.estimate);
         let Some((outer, step, method)) = &candidate.join else { return input };
         let outer = self.build(outer);
         let nested_loop = |outer, inner, pushed: &[usize], is_batched| {
             let rest = Vec::from_iter(step.on.iter().copied().filter(|at| !pushed.contains(at)));
-            let conditions = in_test_order(&self.conditions(&rest));
+            let conditions = sort_by_cost(&self.conditions(&rest));
             NodeKind::NestedLoop(NestedLoop { join_type: step.join_type, outer, inner, conditions, is_batched })
         };
         let kind = match method {
-            Method::Loop { pushed, is_batched, is_memoized: false } => nested_loop(outer, input, pushed, *is_batched),
-            Method::Loop { pushed, is_batched, .. } => {
+            JoinMethod::Loop { pushed, is_batched, is_memoized: false } => {
+                nested_loop(outer, input, pushed, *is_batched)
+            }
+            JoinMethod::Loop { pushed, is_batched, .. } => {
                 nested_loop(outer, Node::new(NodeKind::Memoize(Memoize { input }), inner_estimate), pushed, *is_batched)
             }
-            Method::Materialize => {
+            JoinMethod::Materialize => {
                 nested_loop(outer, Node::new(NodeKind::Materialize(Materialize { input }), inner_estimate), &[], false)
             }
-            Method::HashInner => self.hash_join(step, outer, input, false),
-            Method::HashOuter => self.hash_join(step, input, outer, true),
+            JoinMethod::HashInner => self.build_hash_join(step, outer, input, false),
+            JoinMethod::HashOuter => self.build_hash_join(step, input, outer, true),
         };
         let input = Node::new(kind, candidate.estimate);
         if step.after.is_empty() {
             return input;
         }
-        let conditions = in_test_order(&self.conditions(&step.after));
+        let conditions = sort_by_cost(&self.conditions(&step.after));
         Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: false }), candidate.estimate)
     }
 
     /// Builds a hash join. With `is_swapped`, the newly joined relation is the `outer` (probe) side instead of the
     /// hashed side.
-    fn hash_join(&self, step: &Step, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
+    fn build_hash_join(&self, step: &JoinStep, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
         let (mut keys, mut rest) = (Vec::new(), Vec::new());
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
             match clause.side_of(step.item).and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped)))
@@ -68,11 +70,11 @@ impl Search<'_> {
             }
         }
         let join_type = if is_swapped && step.join_type == JoinType::Left { JoinType::Right } else { step.join_type };
-        NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: in_test_order(&rest) })
+        NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: sort_by_cost(&rest) })
     }
 
     /// Deduplicates the right side of a semi join by its join keys. All its clauses must be hashable equalities.
-    pub(super) fn distinct(&mut self, item: usize) -> Node {
+    pub(super) fn deduplicate_inner(&mut self, item: usize) -> Node {
         let (mut input, clauses) = (Node::clone(&self.bases[item].plans[0].0), &self.graph.vertices[item].clauses);
         if self.is_unique(item, clauses) {
             return input;
@@ -94,7 +96,7 @@ impl Search<'_> {
         if !columns.is_empty() {
             input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
         }
-        let rows = self.host.estimator().combinations(read, estimate.rows).min(estimate.rows);
+        let rows = self.host.estimator().distinct_combinations(read, estimate.rows).min(estimate.rows);
         Node::new(
             NodeKind::Distinct(Distinct { input, keys, is_sorted: false }),
             cost::per_row(estimate, cost::HASH_BUILD, rows),
@@ -103,14 +105,14 @@ impl Search<'_> {
 }
 
 /// Plans a full join. It cannot be reordered with other joins, and is always a hash join.
-pub(super) fn full_join(
+pub(super) fn plan_full_join(
     host: &mut dyn JoinHost,
     sides: &mut [Relation; 2],
     on: &[Rc<Condition>],
     needed: &BTreeSet<ColumnId>,
 ) -> SqlResult<Node> {
     let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
-    let request = Request { conditions: &[], needed: &needed, goal: &PathGoal::default() };
+    let request = PathRequest { conditions: &[], needed: &needed, goal: &PathGoal::default() };
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
     let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
     inputs.swap(hashed, 1);
@@ -127,7 +129,8 @@ pub(super) fn full_join(
     let [outer, inner] = inputs;
     let (probed, built) = (outer.estimate.rows, inner.estimate.rows);
     let rows = cost::clamp_rows(if keys.is_empty() { probed * built } else { probed.max(built) });
-    let estimate = cost::per_row(Estimate { rows, ..hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);
-    let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions: in_test_order(&rest) };
+    let estimate =
+        cost::per_row(Estimate { rows, ..estimate_hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);
+    let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions: sort_by_cost(&rest) };
     Ok(Node::new(NodeKind::HashJoin(join), estimate))
 }

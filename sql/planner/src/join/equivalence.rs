@@ -20,7 +20,7 @@ use crate::{access::Condition, cost::Estimator};
 const MAX_MEMBERS: usize = 16;
 
 /// An equivalence class: columns of inner-joined items that are equal in every joined row.
-pub(super) struct Equivalence {
+pub(super) struct EquivalenceClass {
     /// The columns that are equal to each other. Each is a plain column reference, possibly under a binary-compatible
     /// cast.
     pub members: Vec<Expr>,
@@ -29,18 +29,18 @@ pub(super) struct Equivalence {
     pub constant: Option<Expr>,
     operator: Operator,
     /// The original conditions that equate two columns of this class, such as `a.x = b.y`.
-    links: Vec<Rc<Condition>>,
+    source_conditions: Vec<Rc<Condition>>,
 }
 
 /// If `condition` is an equality between types that share one sort order, returns its operator and its two operands.
-pub(super) fn equality(condition: &Condition) -> Option<(Operator, [&Expr; 2])> {
+pub(super) fn as_mergeable_equality(condition: &Condition) -> Option<(Operator, [&Expr; 2])> {
     let (operator, left, right) = Operator::of_call(condition.expr()).filter(|_| !condition.is_volatile)?;
     let class = order_class(left.ty);
     let is_plain = operator.classes(left.ty, right.ty) == (class, class) && order_class(right.ty) == class;
     (is_plain && operator.strategy == Some(Strategy::Equal)).then_some((operator, [left, right]))
 }
 
-impl Equivalence {
+impl EquivalenceClass {
     pub fn contains(&self, expr: &Expr) -> bool {
         self.members.iter().any(|member| is_same(member, expr) && order_class(member.ty) == order_class(expr.ty))
     }
@@ -53,19 +53,22 @@ impl Equivalence {
         estimator: &Estimator,
     ) -> Vec<Self> {
         let is_member = |side: &Expr| as_column(without_relabeling(side)).and_then(is_inner) == Some(true);
-        let mut classes: Vec<Equivalence> = Vec::new();
+        let mut classes: Vec<EquivalenceClass> = Vec::new();
         for condition in conditions {
-            let Some((operator, sides)) = equality(condition).filter(|(_, [a, b])| !is_same(a, b)) else { continue };
+            let Some((operator, sides)) = as_mergeable_equality(condition).filter(|(_, [a, b])| !is_same(a, b)) else {
+                continue;
+            };
             let (members, others): (Vec<&Expr>, Vec<&Expr>) = sides.into_iter().partition(|side| is_member(side));
             if members.is_empty() || others.iter().any(|side| estimator.reads(side, |id| is_inner(id).is_some())) {
                 continue;
             }
-            let mut class = Equivalence { members: Vec::new(), constant: None, operator, links: Vec::new() };
+            let mut class =
+                EquivalenceClass { members: Vec::new(), constant: None, operator, source_conditions: Vec::new() };
             for overlapping in
                 classes.extract_if(.., |overlapping| members.iter().any(|member| overlapping.contains(member)))
             {
                 class.members.extend(overlapping.members);
-                class.links.extend(overlapping.links);
+                class.source_conditions.extend(overlapping.source_conditions);
                 class.constant = class.constant.or(overlapping.constant);
             }
             for member in members {
@@ -73,7 +76,7 @@ impl Equivalence {
             }
             match others.first() {
                 Some(constant) => class.constant = class.constant.or_else(|| Some(Expr::clone(constant))),
-                None => class.links.push(Rc::clone(condition)),
+                None => class.source_conditions.push(Rc::clone(condition)),
             }
             classes.push(class);
         }
@@ -85,17 +88,17 @@ impl Equivalence {
     /// of columns is equated. Does nothing if a needed equality operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
         let says = |condition: &Condition, left: &Expr, right: &Expr| {
-            equality(condition).is_some_and(|(_, [a, b])| {
+            as_mergeable_equality(condition).is_some_and(|(_, [a, b])| {
                 order_class(a.ty) == order_class(left.ty)
                     && ((is_same(a, left) && is_same(b, right)) || (is_same(b, left) && is_same(a, right)))
             })
         };
         let equal = |(left, right): (&Expr, &Expr)| {
-            let known_link = self.links.iter().find(|link| says(link, left, right)).cloned();
+            let known_link = self.source_conditions.iter().find(|link| says(link, left, right)).cloned();
             known_link.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
         };
         let all: Option<Vec<_>> = match &self.constant {
-            _ if self.links.is_empty() => None,
+            _ if self.source_conditions.is_empty() => None,
             Some(constant) => {
                 let missing = self
                     .members
@@ -109,7 +112,9 @@ impl Equivalence {
                 self.members.iter().enumerate().flat_map(pairs).map(equal).collect()
             }
         };
-        conditions.retain(|condition| all.is_none() || !self.links.iter().any(|link| Rc::ptr_eq(link, condition)));
+        conditions.retain(|condition| {
+            all.is_none() || !self.source_conditions.iter().any(|link| Rc::ptr_eq(link, condition))
+        });
         all.unwrap_or_default()
     }
 }

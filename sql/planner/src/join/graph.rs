@@ -10,9 +10,9 @@ use pg::{
     tree::{BoolOp, Expr, ExprKind},
 };
 
-use super::{equivalence::Equivalence, item_set::ItemSet, relation::JoinList};
+use super::{equivalence::EquivalenceClass, item_set::ItemSet, relation::JoinList};
 use crate::{
-    access::{Condition, PathGoal, Request},
+    access::{Condition, PathGoal, PathRequest},
     cost::Estimator,
     plan::{ColumnId, JoinType},
     predicate::{combine, operands},
@@ -22,18 +22,18 @@ use crate::{
 #[derive(Default)]
 pub(super) struct JoinGraph {
     /// One vertex for each relation that is being joined.
-    pub vertices: Vec<Vertex>,
+    pub vertices: Vec<JoinVertex>,
     pub clauses: Vec<JoinClause>,
     /// The conditions that read none of the joined relations, and so are tested only once.
     pub one_time: Vec<Rc<Condition>>,
     /// The columns that the scans of the joined relations must output, because a join or a node above reads them.
     pub needed: BTreeSet<ColumnId>,
-    equivalences: Vec<Equivalence>,
+    equivalences: Vec<EquivalenceClass>,
     /// For each register (value slot), the index of the joined relation that outputs it.
-    owners: BTreeMap<ColumnId, usize>,
+    column_owners: BTreeMap<ColumnId, usize>,
 }
 
-pub(super) struct Vertex {
+pub(super) struct JoinVertex {
     pub join_type: JoinType,
     /// The conditions on this relation alone, which its own plan tests before any join.
     pub restrictions: Vec<Rc<Condition>>,
@@ -73,14 +73,14 @@ impl JoinClause {
 }
 
 impl JoinGraph {
-    pub fn new(list: &JoinList, request: Request, estimator: &Estimator) -> Self {
+    pub fn new(list: &JoinList, request: PathRequest, estimator: &Estimator) -> Self {
         let items = || list.items.iter().enumerate();
         let owners = items().flat_map(|(at, item)| item.relation.columns.iter().map(move |id| (*id, at))).collect();
-        let mut graph = JoinGraph { needed: request.needed.clone(), owners, ..JoinGraph::default() };
+        let mut graph = JoinGraph { needed: request.needed.clone(), column_owners: owners, ..JoinGraph::default() };
         for item in &list.items {
             let lateral = graph.items_of(&item.relation.outer_columns);
             graph.needed.extend(&item.relation.outer_columns);
-            graph.vertices.push(Vertex {
+            graph.vertices.push(JoinVertex {
                 join_type: item.join_type,
                 restrictions: Vec::new(),
                 lateral,
@@ -88,8 +88,8 @@ impl JoinGraph {
             });
         }
         let (mut conditions, mut implied) = ([&list.conditions[..], request.conditions].concat(), Vec::new());
-        let is_inner = |id: ColumnId| Some(list.items[*graph.owners.get(&id)?].join_type == JoinType::Inner);
-        graph.equivalences = Equivalence::all(&conditions, &is_inner, estimator);
+        let is_inner = |id: ColumnId| Some(list.items[*graph.column_owners.get(&id)?].join_type == JoinType::Inner);
+        graph.equivalences = EquivalenceClass::all(&conditions, &is_inner, estimator);
         for (at, class) in graph.equivalences.iter().enumerate() {
             implied.extend(class.expand(&mut conditions, estimator).into_iter().map(|condition| (condition, Some(at))));
         }
@@ -105,7 +105,7 @@ impl JoinGraph {
     }
 
     fn items_of(&self, columns: &BTreeSet<ColumnId>) -> ItemSet {
-        columns.iter().filter_map(|id| self.owners.get(id).copied()).collect()
+        columns.iter().filter_map(|id| self.column_owners.get(id).copied()).collect()
     }
 
     fn assign_condition(
@@ -132,7 +132,7 @@ impl JoinGraph {
             return self.vertices[item].restrictions.push(condition);
         }
         for item in Vec::from_iter(items.iter().filter(restricts)) {
-            let restriction = self.restriction_in(&condition, item, estimator);
+            let restriction = self.extract_or_restriction(&condition, item, estimator);
             self.vertices[item].restrictions.extend(restriction);
         }
         items.iter().for_each(|item| self.vertices[item].clauses.push(self.clauses.len()));
@@ -144,7 +144,12 @@ impl JoinGraph {
 
     /// Derives a condition on the single relation `item` from an OR over several relations. For example,
     /// `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies `a.x = 1 OR a.x = 3`.
-    fn restriction_in(&self, condition: &Condition, item: usize, estimator: &Estimator) -> Option<Rc<Condition>> {
+    fn extract_or_restriction(
+        &self,
+        condition: &Condition,
+        item: usize,
+        estimator: &Estimator,
+    ) -> Option<Rc<Condition>> {
         let (ExprKind::Bool(BoolOp::Or, arms), false) = (&condition.expr().kind, condition.is_volatile) else {
             return None;
         };

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use catalog::error::SqlResult;
 
-use super::search::{Candidate, JoinSet, Search, Step};
+use super::search::{CandidateSet, JoinCandidate, JoinSearch, JoinStep};
 use crate::{
     access::{Path, PathGoal},
     cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
@@ -20,7 +20,7 @@ const MEMOIZE_FROM_REPEATS: f64 = 4.0;
 const LEAST_RESCANS: f64 = 4.0;
 
 #[derive(Clone)]
-pub(super) enum Method {
+pub(super) enum JoinMethod {
     /// The inner plan runs for each outer row.
     Loop {
         /// The join clauses that are pushed down into the inner plan.
@@ -35,27 +35,27 @@ pub(super) enum Method {
 }
 
 /// The cached result of planning a relation as the inner side of a nested loop, for one set of join clauses.
-pub(super) struct Lookup {
+pub(super) struct ParameterizedPlan {
     /// Whether an outer row has at most one match.
     is_unique: bool,
     /// The parameterized plan for one outer row; `None` if it would read as much as the unparameterized plan.
     plan: Option<Rc<Node>>,
-    pushed: Rc<[usize]>,
+    pushed_clauses: Rc<[usize]>,
     /// The estimated number of distinct values of the outer columns by which `plan` is parameterized.
     outer_values: f64,
 }
 
 /// An inner plan that returns its rows in the wanted order. If the outer side has only one row, the join's result is in
 /// that order too.
-struct SortedLookup {
+struct SortedInnerPlan {
     plan: Rc<Node>,
-    pushed: Rc<[usize]>,
+    pushed_clauses: Rc<[usize]>,
     /// The number of leading keys of the wanted order by which the plan is sorted.
     presorted: usize,
 }
 
 /// Estimates a hash join, excluding the cost of its conditions and its output rows.
-pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
+pub(super) fn estimate_hash_join(probe: Estimate, build: Estimate) -> Estimate {
     let built = build.total + build.rows * HASH_BUILD;
     let total = built + probe.total + probe.rows * HASH_PROBE;
     Estimate { rows: probe.rows, width: probe.width + build.width, startup: built + probe.startup, total }
@@ -65,26 +65,26 @@ pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
 ///
 /// The count is slightly biased, so that a cross join picks the same outer side as PostgreSQL and returns rows in the
 /// same order. PostgreSQL's outer side is the smaller input if both are functions, and otherwise the larger one.
-fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
+fn materialized_row_pairs(outer_rows: f64, inner: &Node, step: &JoinStep) -> f64 {
     match *inner.kind {
         NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
         _ => (outer_rows.max(LEAST_RESCANS) + 1.0) * inner.estimate.rows,
     }
 }
 
-impl Step {
+impl JoinStep {
     /// Returns the number of inner rows needed per outer row: one for a semi or anti join, otherwise all (`None`).
     fn wanted_rows(&self) -> Option<f64> {
         matches!(self.join_type, JoinType::Semi | JoinType::Anti).then_some(1.0)
     }
 }
 
-impl Search<'_> {
+impl JoinSearch<'_> {
     /// Returns all candidate plans that join one more relation, described by `step`, to the already joined relations
     /// `outer`.
-    pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
-        let sorted = if outer.is_single { self.sorted_lookup(&step)? } else { None };
-        let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
+    pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: Rc<JoinStep>) -> SqlResult<CandidateSet> {
+        let sorted = if outer.is_single { self.plan_sorted_lookup(&step)? } else { None };
+        let (lookup, base) = (self.plan_lookup(&step)?, &self.bases[step.item]);
         let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
         let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
@@ -97,7 +97,7 @@ impl Search<'_> {
                 let estimate =
                     Estimate { rows, width, startup, total: total.max(startup) + rows * (test_cost + width * BYTE) };
                 let join = Some((Rc::clone(left), Rc::clone(&step), method));
-                candidates.push(Rc::new(Candidate { join, inner: Rc::clone(inner), estimate, presorted }));
+                candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted }));
             };
             let (known_estimate, cheapest) = (left.estimate, &base.plans[0].0);
             if let Some(inner) = &lookup.plan {
@@ -110,15 +110,15 @@ impl Search<'_> {
                     left.presorted,
                 );
             }
-            if let Some(SortedLookup { plan, pushed, presorted }) = &sorted {
-                let method = Method::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
+            if let Some(SortedInnerPlan { plan, pushed_clauses: pushed, presorted }) = &sorted {
+                let method = JoinMethod::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
                 let (startup, total) =
                     (known_estimate.total + plan.estimate.startup, known_estimate.total + plan.estimate.total);
                 add(method, plan, startup, total, left.presorted.max(*presorted));
             }
             if outer.is_single {
                 for (inner, presorted) in &base.plans {
-                    let method = Method::Loop { pushed: Rc::default(), is_batched: false, is_memoized: false };
+                    let method = JoinMethod::Loop { pushed: Rc::default(), is_batched: false, is_memoized: false };
                     let run = inner.estimate.total + inner.estimate.rows * test_cost;
                     let presorted = left.presorted.max(if step.join_type == JoinType::Inner { *presorted } else { 0 });
                     let first = cost::for_rows(inner.estimate, Some(inner.estimate.rows / rows));
@@ -127,18 +127,18 @@ impl Search<'_> {
             } else if !is_lateral {
                 let inner = cheapest.estimate;
                 if has_keys {
-                    let hashed = hash_join(known_estimate, inner);
-                    add(Method::HashInner, cheapest, hashed.startup, hashed.total, 0);
+                    let hashed = estimate_hash_join(known_estimate, inner);
+                    add(JoinMethod::HashInner, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if has_keys && step.wanted_rows().is_none() {
-                    let hashed = hash_join(inner, known_estimate);
-                    add(Method::HashOuter, cheapest, hashed.startup, hashed.total, 0);
+                    let hashed = estimate_hash_join(inner, known_estimate);
+                    add(JoinMethod::HashOuter, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
                     let first = if step.on.is_empty() { inner.startup } else { inner.total };
-                    let run = inner.total + stored_pairs(outer.rows, cheapest, &step) * test_cost;
+                    let run = inner.total + materialized_row_pairs(outer.rows, cheapest, &step) * test_cost;
                     add(
-                        Method::Materialize,
+                        JoinMethod::Materialize,
                         cheapest,
                         known_estimate.startup + first,
                         known_estimate.total + run,
@@ -149,26 +149,33 @@ impl Search<'_> {
         }
         let is_single = outer.is_single && (lookup.is_unique || step.wanted_rows().is_some());
         let is_volatile = outer.is_volatile || base.is_volatile || clauses().any(|clause| clause.condition.is_volatile);
-        Ok(JoinSet { rows, is_single, is_volatile, candidates })
+        Ok(CandidateSet { rows, is_single, is_volatile, candidates })
     }
 
     /// Costs a nested loop whose `inner` plan looks rows up by the outer row's values. Returns the join method
     /// (possibly batched or memoized), and the total cost of all lookups.
-    fn lookup_join(&self, outer: &JoinSet, step: &Step, lookup: &Lookup, inner: &Node) -> (Method, f64) {
+    fn lookup_join(
+        &self,
+        outer: &CandidateSet,
+        step: &JoinStep,
+        lookup: &ParameterizedPlan,
+        inner: &Node,
+    ) -> (JoinMethod, f64) {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
-        let shared = if is_repeated && !outer.is_volatile { cost::shared_round_trips(inner) } else { 0.0 };
+        let shared = if is_repeated && !outer.is_volatile { cost::batchable_cost(inner) } else { 0.0 };
         let each = (cost::for_rows(inner.estimate, step.wanted_rows()) - shared).max(shared.min(cost::GET));
         let wanted_rows = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
         let is_memoized = is_repeated && each >= cost::GET && wanted_rows >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
         let (runs, cache) =
             if is_memoized { (lookup.outer_values, outer.rows * HASH_BUILD) } else { (outer.rows, 0.0) };
-        let method = Method::Loop { pushed: Rc::clone(&lookup.pushed), is_batched: shared > 0.0, is_memoized };
+        let method =
+            JoinMethod::Loop { pushed: Rc::clone(&lookup.pushed_clauses), is_batched: shared > 0.0, is_memoized };
         (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
     }
 
     /// Plans an index lookup into the table that `step` joins, such that it returns its rows in the wanted order.
     /// Returns `None` if there is no row limit, or if the relation is not a table with a suitable index.
-    fn sorted_lookup(&mut self, step: &Step) -> SqlResult<Option<SortedLookup>> {
+    fn plan_sorted_lookup(&mut self, step: &JoinStep) -> SqlResult<Option<SortedInnerPlan>> {
         let relation = &self.list.items[step.item].relation;
         if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
             return Ok(None);
@@ -180,14 +187,14 @@ impl Search<'_> {
             return Ok(None);
         }
         let Path { node, presorted: keys } = self.plan_item(step.item, &pushed, &goal)?;
-        Ok((keys > 0).then(|| SortedLookup {
+        Ok((keys > 0).then(|| SortedInnerPlan {
             plan: Rc::new(node),
-            pushed,
+            pushed_clauses: pushed,
             presorted: reach[keys.min(goal.order.len())],
         }))
     }
 
-    fn lookup(&mut self, step: &Step) -> SqlResult<Rc<Lookup>> {
+    fn plan_lookup(&mut self, step: &JoinStep) -> SqlResult<Rc<ParameterizedPlan>> {
         let (item, key) = (step.item, (step.item, step.on.clone()));
         if let Some(cached) = self.lookups.get(&key) {
             return Ok(Rc::clone(cached));
@@ -203,7 +210,7 @@ impl Search<'_> {
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;
-            let without_trips = |node: &Node| node.estimate.total - cost::shared_round_trips(node);
+            let without_trips = |node: &Node| node.estimate.total - cost::batchable_cost(node);
             plan = (without_trips(&node) * gain < without_trips(&whole)).then(|| Rc::new(node));
         }
         if plan.is_none() {
@@ -216,10 +223,15 @@ impl Search<'_> {
         let outer_columns = &BTreeSet::from_iter(read.copied()) - &relation.columns;
         // As in PostgreSQL, memoize only if the distinct counts come from real statistics.
         let estimator = self.host.estimator();
-        let is_measured = outer_columns.iter().all(|column| estimator.is_measured(*column));
-        let outer_values = if is_measured { estimator.combinations(outer_columns, 1.0) } else { f64::INFINITY };
-        let lookup =
-            Rc::new(Lookup { is_unique: self.is_unique(item, &step.on), plan, pushed: pushed.into(), outer_values });
+        let is_measured = outer_columns.iter().all(|column| estimator.is_analyzed(*column));
+        let outer_values =
+            if is_measured { estimator.distinct_combinations(outer_columns, 1.0) } else { f64::INFINITY };
+        let lookup = Rc::new(ParameterizedPlan {
+            is_unique: self.is_unique(item, &step.on),
+            plan,
+            pushed_clauses: pushed.into(),
+            outer_values,
+        });
         self.lookups.insert(key, Rc::clone(&lookup));
         Ok(lookup)
     }

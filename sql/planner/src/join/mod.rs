@@ -22,12 +22,12 @@ mod search;
 use catalog::error::SqlResult;
 pub use problem::{DerivedRelation, DerivedSource, JoinHost, JoinProblem, JoinTree};
 
-use crate::access::{Path, Request};
+use crate::access::{Path, PathRequest};
 
 /// Returns the cheapest join plan for the sort order and row count that `problem` asks for. Fails if a callback of
 /// `host` does.
 pub fn plan(host: &mut dyn JoinHost, problem: JoinProblem) -> SqlResult<Path> {
     let JoinProblem { tree, mut needed, goal } = problem;
     needed.extend(goal.order.iter().flat_map(|(expr, _)| host.estimator().columns(expr)));
-    relation::of_tree(host, tree)?.plan(host, Request { conditions: &[], needed: &needed, goal: &goal })
+    relation::flatten_join_tree(host, tree)?.plan(host, PathRequest { conditions: &[], needed: &needed, goal: &goal })
 }

@@ -8,7 +8,7 @@ use table::statistics::LEAST_ROWS;
 
 use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
 use crate::{
-    access::{self, Condition, Path, PathGoal, Request, TableAccess},
+    access::{self, Condition, Path, PathGoal, PathRequest, TablePlanner},
     cost::{self, Estimator},
     expression::has_subplan,
     plan::{ColumnId, Estimate, JoinType, Node, NodeKind, Project, Scalar, SystemScan, Values},
@@ -17,7 +17,7 @@ use crate::{
 
 /// A unit of join ordering: a table, a subquery, or a nested join that is planned as a whole.
 pub(super) struct Relation {
-    source: Source,
+    source: RelationSource,
     /// The columns that the relation produces.
     pub columns: BTreeSet<ColumnId>,
     /// The columns from outside that the relation reads, such as LATERAL references.
@@ -25,8 +25,8 @@ pub(super) struct Relation {
     pub is_volatile: bool,
 }
 
-enum Source {
-    Table(Box<TableAccess>),
+enum RelationSource {
+    Table(Box<TablePlanner>),
     System(SystemScan),
     Derived(DerivedRelation),
     List(JoinList),
@@ -37,12 +37,12 @@ enum Source {
 /// Relations that may be joined in any valid order. The first one is never the right side of an outer join.
 #[derive(Default)]
 pub(super) struct JoinList {
-    pub items: Vec<Item>,
+    pub items: Vec<JoinItem>,
     /// The conditions of WHERE and of the inner joins' ON clauses.
     pub conditions: Vec<Rc<Condition>>,
 }
 
-pub(super) struct Item {
+pub(super) struct JoinItem {
     pub relation: Relation,
     /// How the relation is joined to the others: by an inner, left, semi or anti join.
     pub join_type: JoinType,
@@ -50,14 +50,14 @@ pub(super) struct Item {
     pub on: Vec<Rc<Condition>>,
 }
 
-struct Flattener<'a> {
+struct JoinTreeFlattener<'a> {
     host: &'a mut dyn JoinHost,
     has_large_table: bool,
 }
 
-pub(super) fn of_tree(host: &mut dyn JoinHost, tree: JoinTree) -> SqlResult<Relation> {
+pub(super) fn flatten_join_tree(host: &mut dyn JoinHost, tree: JoinTree) -> SqlResult<Relation> {
     let has_large_table = has_large_table(host, &tree);
-    Flattener { host, has_large_table }.relation(tree)
+    JoinTreeFlattener { host, has_large_table }.relation(tree)
 }
 
 fn has_large_table(host: &mut dyn JoinHost, tree: &JoinTree) -> bool {
@@ -72,11 +72,11 @@ fn has_large_table(host: &mut dyn JoinHost, tree: &JoinTree) -> bool {
     }
 }
 
-impl Flattener<'_> {
+impl JoinTreeFlattener<'_> {
     fn relation(&mut self, tree: JoinTree) -> SqlResult<Relation> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
-        Ok(Relation::of_list(list))
+        Ok(Relation::from_list(list))
     }
 
     fn add(&mut self, tree: JoinTree, list: &mut JoinList) -> SqlResult<()> {
@@ -87,12 +87,12 @@ impl Flattener<'_> {
                     self.add(one_row(), list)?;
                 }
                 items.into_iter().try_for_each(|item| self.add(item, list))?;
-                list.conditions.extend(self.split(&conditions));
+                list.conditions.extend(self.split_conditions(&conditions));
                 return Ok(());
             }
             JoinTree::Outer { join_type: JoinType::Full, left, right, conditions } => {
-                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split(&conditions));
-                ColumnFootprint::of(&sides, &on).relation(Source::Full(Box::new(sides), on))
+                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split_conditions(&conditions));
+                ColumnFootprint::from_parts(&sides, &on).into_relation(RelationSource::Full(Box::new(sides), on))
             }
             JoinTree::Outer { join_type, left, right, conditions } => {
                 self.add(*left, list)?;
@@ -103,48 +103,57 @@ impl Flattener<'_> {
                 let input = self.relation(*input)?;
                 let exprs =
                     Vec::from_iter(columns.iter().map(|(_, expr)| Condition::new(expr.clone(), self.host.estimator())));
-                let mut footprint = ColumnFootprint::of([&input], &exprs);
+                let mut footprint = ColumnFootprint::from_parts([&input], &exprs);
                 footprint.columns.extend(columns.iter().map(|(id, _)| *id));
-                footprint.relation(Source::Project(Box::new(input), columns))
+                footprint.into_relation(RelationSource::Project(Box::new(input), columns))
             }
             JoinTree::Table(table) => {
                 let sample =
                     table.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed));
                 let exprs = Vec::from_iter(sample.map(Scalar::expr).chain(&table.security).cloned());
-                let mut footprint = ColumnFootprint::of([], &self.split(&exprs));
+                let mut footprint = ColumnFootprint::from_parts([], &self.split_conditions(&exprs));
                 footprint.columns.extend(table.columns.iter().map(|(id, _)| *id));
                 footprint.is_volatile |= table.sample.is_some();
-                footprint.relation(Source::Table(Box::new(TableAccess::new(self.host, table, self.has_large_table)?)))
+                footprint.into_relation(RelationSource::Table(Box::new(TablePlanner::new(
+                    self.host,
+                    table,
+                    self.has_large_table,
+                )?)))
             }
             JoinTree::System(scan) => {
-                access::system::describe(&scan, self.host.estimator());
+                access::system::register_estimates(&scan, self.host.estimator());
                 let columns = scan.columns.iter().map(|(id, _)| *id).collect();
-                ColumnFootprint { columns, ..ColumnFootprint::default() }.relation(Source::System(scan))
+                ColumnFootprint { columns, ..ColumnFootprint::default() }.into_relation(RelationSource::System(scan))
             }
             JoinTree::Derived(derived) => {
                 let [columns, read] =
                     [&derived.columns, &derived.outer_columns].map(|all| all.iter().copied().collect());
-                ColumnFootprint { columns, read, is_volatile: derived.is_volatile }.relation(Source::Derived(derived))
+                ColumnFootprint { columns, read_columns: read, is_volatile: derived.is_volatile }
+                    .into_relation(RelationSource::Derived(derived))
             }
         };
-        list.items.push(Item { relation, join_type: JoinType::Inner, on: Vec::new() });
+        list.items.push(JoinItem { relation, join_type: JoinType::Inner, on: Vec::new() });
         Ok(())
     }
 
-    fn split(&self, conditions: &[Expr]) -> Vec<Rc<Condition>> {
+    fn split_conditions(&self, conditions: &[Expr]) -> Vec<Rc<Condition>> {
         Condition::split(conditions, self.host.estimator())
     }
 
     /// Builds the item for the right side of an outer, semi or anti join. That side's own non-volatile filter
     /// conditions are moved into the ON clause. The result is the same, and a correlated equality can then serve as a
     /// hash key.
-    fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<Item> {
+    fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<JoinItem> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
-        let on = list.conditions.extract_if(.., |condition| !condition.is_volatile).chain(self.split(on)).collect();
+        let on = list
+            .conditions
+            .extract_if(.., |condition| !condition.is_volatile)
+            .chain(self.split_conditions(on))
+            .collect();
         let is_plain = list.items.len() == 1 && list.conditions.is_empty();
-        let relation = if is_plain { list.items.remove(0).relation } else { Relation::of_list(list) };
-        Ok(Item { relation, join_type, on })
+        let relation = if is_plain { list.items.remove(0).relation } else { Relation::from_list(list) };
+        Ok(JoinItem { relation, join_type, on })
     }
 }
 
@@ -163,32 +172,32 @@ fn one_row() -> JoinTree {
 #[derive(Default)]
 struct ColumnFootprint {
     columns: BTreeSet<ColumnId>,
-    read: BTreeSet<ColumnId>,
+    read_columns: BTreeSet<ColumnId>,
     is_volatile: bool,
 }
 
 impl ColumnFootprint {
-    fn of<'a>(
+    fn from_parts<'a>(
         parts: impl IntoIterator<Item = &'a Relation>,
         exprs: impl IntoIterator<Item = &'a Rc<Condition>>,
     ) -> Self {
         let mut this = ColumnFootprint::default();
         for part in parts {
             this.columns.extend(&part.columns);
-            this.read.extend(&part.outer_columns);
+            this.read_columns.extend(&part.outer_columns);
             this.is_volatile |= part.is_volatile;
         }
         for expr in exprs {
-            this.read.extend(&expr.columns);
+            this.read_columns.extend(&expr.columns);
             this.is_volatile |= expr.is_volatile;
         }
         this
     }
 
-    fn relation(self, source: Source) -> Relation {
+    fn into_relation(self, source: RelationSource) -> Relation {
         Relation {
             source,
-            outer_columns: &self.read - &self.columns,
+            outer_columns: &self.read_columns - &self.columns,
             columns: self.columns,
             is_volatile: self.is_volatile,
         }
@@ -196,21 +205,22 @@ impl ColumnFootprint {
 }
 
 impl Relation {
-    fn of_list(list: JoinList) -> Self {
+    fn from_list(list: JoinList) -> Self {
         let conditions = list.items.iter().flat_map(|item| &item.on).chain(&list.conditions);
-        ColumnFootprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
+        ColumnFootprint::from_parts(list.items.iter().map(|item| &item.relation), conditions)
+            .into_relation(RelationSource::List(list))
     }
 
     /// Returns whether this is a stored or system table. Unlike a subquery or nested join, a table is cheap to replan.
     pub fn is_table(&self) -> bool {
-        matches!(self.source, Source::Table(_) | Source::System(_))
+        matches!(self.source, RelationSource::Table(_) | RelationSource::System(_))
     }
 
     /// Returns whether asking for a sort order or a row limit (a `PathGoal`) can change the relation's plan.
     pub fn follows_goals(&self) -> bool {
         match &self.source {
-            Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
-            other => !matches!(other, Source::System(_) | Source::Full(..)),
+            RelationSource::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
+            other => !matches!(other, RelationSource::System(_) | RelationSource::Full(..)),
         }
     }
 
@@ -220,16 +230,16 @@ impl Relation {
         is_repeatable
             && !condition.columns.is_disjoint(&self.columns)
             && self.can_evaluate(condition)
-            && self.admits(condition)
+            && self.accepts_pushdown(condition)
     }
 
     /// Returns whether a join condition may be pushed down into the subqueries of this relation. That is allowed only
     /// for a plain comparison on one of a subquery's `pushable` columns. Other conditions might distinguish values that
     /// GROUP BY treats as equal, or fail on a row that the subquery filters out.
-    fn admits(&self, condition: &Condition) -> bool {
+    fn accepts_pushdown(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,
-            Source::Derived(DerivedRelation { source: DerivedSource::Subquery { pushable, .. }, .. }) => {
+            RelationSource::Derived(DerivedRelation { source: DerivedSource::Subquery { pushable, .. }, .. }) => {
                 let reads_row = |expr: &Expr| {
                     has_subplan(expr)
                         || expr.find(0, &mut |part, _| as_column(part).filter(|id| self.columns.contains(id))).is_some()
@@ -240,8 +250,8 @@ impl Relation {
                         && !matches!(predicate.test, Test::Operator(..))
                 })
             }
-            Source::List(list) => list.items.iter().all(|item| item.relation.admits(condition)),
-            Source::Project(input, _) => input.admits(condition),
+            RelationSource::List(list) => list.items.iter().all(|item| item.relation.accepts_pushdown(condition)),
+            RelationSource::Project(input, _) => input.accepts_pushdown(condition),
             _ => true,
         }
     }
@@ -249,10 +259,10 @@ impl Relation {
     /// Returns whether the relation's own plan can test `condition`, so that no Filter node is needed above it.
     fn can_evaluate(&self, condition: &Condition) -> bool {
         match &self.source {
-            Source::Table(_) | Source::System(_) | Source::List(_) => true,
-            Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
-            Source::Full(..) => false,
-            Source::Project(_, columns) => columns.iter().all(|(id, _)| !condition.columns.contains(id)),
+            RelationSource::Table(_) | RelationSource::System(_) | RelationSource::List(_) => true,
+            RelationSource::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
+            RelationSource::Full(..) => false,
+            RelationSource::Project(_, columns) => columns.iter().all(|(id, _)| !condition.columns.contains(id)),
         }
     }
 
@@ -271,27 +281,27 @@ impl Relation {
             })
         };
         match &self.source {
-            Source::Table(table) => table.is_unique_for(&Vec::from_iter(&equalities)),
-            Source::Derived(derived) => derived.unique_keys.iter().any(|key| key.iter().all(is_fixed)),
+            RelationSource::Table(table) => table.is_unique_for(&Vec::from_iter(&equalities)),
+            RelationSource::Derived(derived) => derived.unique_keys.iter().any(|key| key.iter().all(is_fixed)),
             _ => false,
         }
     }
 
-    pub fn plan(&mut self, host: &mut dyn JoinHost, request: Request) -> SqlResult<Path> {
+    pub fn plan(&mut self, host: &mut dyn JoinHost, request: PathRequest) -> SqlResult<Path> {
         host.check_interrupts()?;
-        let list_conditions = if let Source::List(list) = &self.source { &list.conditions[..] } else { &[] };
+        let list_conditions = if let RelationSource::List(list) = &self.source { &list.conditions[..] } else { &[] };
         let mut needed = &self.columns & request.needed;
         if request.conditions.iter().chain(list_conditions).any(|condition| condition.is_false()) {
-            return Ok(access::no_rows(needed, request.goal));
+            return Ok(access::empty_path(needed, request.goal));
         }
         let (inside, above): (Vec<_>, Vec<_>) =
             request.conditions.iter().cloned().partition(|condition| self.can_evaluate(condition));
         needed.extend(above.iter().flat_map(|condition| &condition.columns));
-        let request = Request { conditions: &inside, needed: &needed, goal: request.goal };
+        let request = PathRequest { conditions: &inside, needed: &needed, goal: request.goal };
         let Path { node, presorted } = match &mut self.source {
-            Source::Table(table) => table.plan(host, request)?,
-            Source::System(scan) => access::system::plan(scan, request, host.estimator()),
-            Source::Derived(derived) => match &derived.source {
+            RelationSource::Table(table) => table.plan(host, request)?,
+            RelationSource::System(scan) => access::system::plan(scan, request, host.estimator()),
+            RelationSource::Derived(derived) => match &derived.source {
                 DerivedSource::Node(node) => Path { node: node.clone(), presorted: 0 },
                 DerivedSource::Subquery { id, .. } => host.plan_subquery(
                     *id,
@@ -300,24 +310,26 @@ impl Relation {
                     request.goal,
                 )?,
             },
-            Source::List(list) => search::plan(host, list, request)?,
-            Source::Full(sides, on) => Path { node: build::full_join(host, sides, on, &needed)?, presorted: 0 },
-            Source::Project(input, columns) => project(host, input, columns, request)?,
+            RelationSource::List(list) => search::plan(host, list, request)?,
+            RelationSource::Full(sides, on) => {
+                Path { node: build::plan_full_join(host, sides, on, &needed)?, presorted: 0 }
+            }
+            RelationSource::Project(input, columns) => plan_projection(host, input, columns, request)?,
         };
-        Ok(Path { node: access::filter(node, &above, &self.columns, host.estimator()), presorted })
+        Ok(Path { node: access::add_filter(node, &above, &self.columns, host.estimator()), presorted })
     }
 }
 
-fn project(
+fn plan_projection(
     host: &mut dyn JoinHost,
     input: &mut Relation,
     columns: &[(ColumnId, Expr)],
-    request: Request,
+    request: PathRequest,
 ) -> SqlResult<Path> {
     let mut needed = request.needed.clone();
     needed.extend(columns.iter().flat_map(|(_, expr)| host.estimator().columns(expr)));
     let goal = PathGoal { rows: request.goal.rows.filter(|_| request.goal.order.is_empty()), ..PathGoal::default() };
-    let input = input.plan(host, Request { needed: &needed, goal: &goal, ..request })?.node;
+    let input = input.plan(host, PathRequest { needed: &needed, goal: &goal, ..request })?.node;
     let row_cost = columns.iter().map(|(_, expr)| host.estimator().cost(expr)).sum();
     let estimate = cost::per_row(input.estimate, row_cost, input.estimate.rows);
     let columns = columns.iter().map(|(id, expr)| (*id, Scalar::new(expr.clone()))).collect();

@@ -9,14 +9,14 @@ use catalog::error::{SqlError, SqlResult};
 
 use super::{
     JoinHost,
-    equivalence::equality,
+    equivalence::as_mergeable_equality,
     graph::{JoinClause, JoinGraph},
     item_set::ItemSet,
-    method::{Lookup, Method},
+    method::{JoinMethod, ParameterizedPlan},
     relation::JoinList,
 };
 use crate::{
-    access::{Condition, Path, PathGoal, Request, in_test_order},
+    access::{Condition, Path, PathGoal, PathRequest, sort_by_cost},
     cost,
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
@@ -30,7 +30,7 @@ const FUZZ: f64 = 1.01;
 /// usually finds some.
 const LEAST_UNMATCHED: f64 = 0.1;
 
-pub(super) struct Search<'a> {
+pub(super) struct JoinSearch<'a> {
     pub host: &'a mut dyn JoinHost,
     pub list: &'a mut JoinList,
     pub graph: JoinGraph,
@@ -38,9 +38,9 @@ pub(super) struct Search<'a> {
     /// For each joined relation (item), its plans before any join.
     pub bases: Vec<BaseRelationPaths>,
     /// The estimate of each join clause.
-    statistics: Vec<ClauseEstimate>,
+    clause_estimates: Vec<ClauseEstimate>,
     /// A cache of the plans for a relation as the inner side of a join, keyed by the relation and the join clauses.
-    pub lookups: BTreeMap<(usize, Vec<usize>), Rc<Lookup>>,
+    pub lookups: BTreeMap<(usize, Vec<usize>), Rc<ParameterizedPlan>>,
 }
 
 /// The plans for reading one relation (item) before any join, with only the conditions on that relation.
@@ -62,7 +62,7 @@ struct ClauseEstimate {
 }
 
 /// One step of a join order: adds the relation `item` to those joined so far, by a method that is chosen separately.
-pub(super) struct Step {
+pub(super) struct JoinStep {
     pub item: usize,
     pub join_type: JoinType,
     /// The join conditions of this step, as indexes into the graph's clauses.
@@ -73,10 +73,10 @@ pub(super) struct Step {
 
 /// A candidate plan that joins one set of relations (items).
 #[derive(Clone)]
-pub(super) struct Candidate {
+pub(super) struct JoinCandidate {
     /// The plan's topmost join: its outer input, the relation that it adds, and its method. `None` if the plan reads a
     /// single relation.
-    pub join: Option<(Rc<Candidate>, Rc<Step>, Method)>,
+    pub join: Option<(Rc<JoinCandidate>, Rc<JoinStep>, JoinMethod)>,
     /// The plan of the relation that is joined last.
     pub inner: Rc<Node>,
     pub estimate: Estimate,
@@ -85,22 +85,22 @@ pub(super) struct Candidate {
 
 /// The candidate plans for joining one set of relations. A plan is kept only if no other is at least as good in both
 /// cost and sort order.
-pub(super) struct JoinSet {
+pub(super) struct CandidateSet {
     pub rows: f64,
     pub is_single: bool,
     pub is_volatile: bool,
-    pub candidates: Vec<Rc<Candidate>>,
+    pub candidates: Vec<Rc<JoinCandidate>>,
 }
 
-type Level = BTreeMap<ItemSet, JoinSet>;
+type JoinLevel = BTreeMap<ItemSet, CandidateSet>;
 
 /// Returns the cheapest plan that joins all relations in `list`.
-pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Request) -> SqlResult<Path> {
+pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: PathRequest) -> SqlResult<Path> {
     let graph = JoinGraph::new(list, request, host.estimator());
-    let conditions = in_test_order(&graph.one_time);
+    let conditions = sort_by_cost(&graph.one_time);
     let (bases, statistics, lookups) = Default::default();
-    let mut search = Search { host, list, graph, goal: request.goal, bases, statistics, lookups };
-    let mut path = if search.list.items.len() == 1 { search.plan_alone()? } else { search.plan_joins()? };
+    let mut search = JoinSearch { host, list, graph, goal: request.goal, bases, clause_estimates: statistics, lookups };
+    let mut path = if search.list.items.len() == 1 { search.plan_single_relation()? } else { search.plan_joins()? };
     if !conditions.is_empty() {
         let (estimate, input) = (path.node.estimate, path.node);
         path.node = Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: true }), estimate);
@@ -108,9 +108,9 @@ pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Reques
     Ok(path)
 }
 
-impl JoinSet {
-    fn add(&mut self, new: Rc<Candidate>, goal: &PathGoal) {
-        let is_as_good = |one: &Candidate, other: &Candidate| {
+impl CandidateSet {
+    fn add(&mut self, new: Rc<JoinCandidate>, goal: &PathGoal) {
+        let is_as_good = |one: &JoinCandidate, other: &JoinCandidate| {
             one.presorted >= other.presorted
                 && one.estimate.total <= other.estimate.total * FUZZ
                 && (goal.rows.is_none() || one.estimate.startup <= other.estimate.startup * FUZZ)
@@ -122,7 +122,7 @@ impl JoinSet {
     }
 }
 
-impl Search<'_> {
+impl JoinSearch<'_> {
     pub fn conditions(&self, clauses: &[usize]) -> Vec<Rc<Condition>> {
         clauses.iter().map(|at| Rc::clone(&self.graph.clauses[*at].condition)).collect()
     }
@@ -132,7 +132,7 @@ impl Search<'_> {
         let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
         self.list.items[item]
             .relation
-            .plan(self.host, Request { conditions: &conditions, needed: &self.graph.needed, goal })
+            .plan(self.host, PathRequest { conditions: &conditions, needed: &self.graph.needed, goal })
     }
 
     /// Returns whether at most one row of the relation `item` satisfies its own conditions and the join `clauses`.
@@ -142,10 +142,10 @@ impl Search<'_> {
     }
 
     pub fn may_plan_again(&self, item: usize) -> bool {
-        self.list.items[item].relation.is_table() || self.host.estimator().allows_alternative()
+        self.list.items[item].relation.is_table() || self.host.estimator().try_count_alternative()
     }
 
-    fn plan_alone(&mut self) -> SqlResult<Path> {
+    fn plan_single_relation(&mut self) -> SqlResult<Path> {
         let (goal, reach) = self.graph.goal_for(0, self.goal, self.host.estimator());
         let Path { node, presorted } = self.plan_item(0, &[], &goal)?;
         Ok(Path { node, presorted: reach[presorted.min(goal.order.len())] })
@@ -153,25 +153,26 @@ impl Search<'_> {
 
     fn plan_joins(&mut self) -> SqlResult<Path> {
         let count = self.list.items.len();
-        self.bases = (0..count).map(|item| self.base(item)).collect::<SqlResult<_>>()?;
-        self.statistics = self.graph.clauses.iter().map(|clause| self.clause_estimate(clause)).collect();
-        let mut level =
-            Level::from_iter((0..count).filter_map(|item| Some((ItemSet::default().with(item), self.first(item)?))));
+        self.bases = (0..count).map(|item| self.base_paths(item)).collect::<SqlResult<_>>()?;
+        self.clause_estimates = self.graph.clauses.iter().map(|clause| self.clause_estimate(clause)).collect();
+        let mut level = JoinLevel::from_iter(
+            (0..count).filter_map(|item| Some((ItemSet::default().with(item), self.initial_candidates(item)?))),
+        );
         level = self.keep_cheapest(level, (SEARCH_EFFORT / count).max(1));
         for _ in 1..count {
-            let mut next = Level::new();
+            let mut next = JoinLevel::new();
             level.iter().try_for_each(|(items, outer)| self.extend(items, outer, &mut next))?;
             level = self.keep_cheapest(next, (SEARCH_EFFORT / count.pow(2)).max(1));
         }
         let cost =
-            |candidate: &Candidate| self.goal.cost(candidate.estimate, candidate.presorted, self.host.estimator());
+            |candidate: &JoinCandidate| self.goal.cost(candidate.estimate, candidate.presorted, self.host.estimator());
         let best =
             level.values().flat_map(|all| &all.candidates).min_by(|left, right| cost(left).total_cmp(&cost(right)));
         let best = best.ok_or_else(|| SqlError::internal("the relations of a join read each other"))?;
         Ok(Path { node: self.build(best), presorted: best.presorted })
     }
 
-    fn base(&mut self, item: usize) -> SqlResult<BaseRelationPaths> {
+    fn base_paths(&mut self, item: usize) -> SqlResult<BaseRelationPaths> {
         let (goal, reach) = self.graph.goal_for(item, self.goal, self.host.estimator());
         let (relation, vertex) = (&self.list.items[item].relation, &self.graph.vertices[item]);
         let is_volatile = relation.is_volatile || vertex.restrictions.iter().any(|condition| condition.is_volatile);
@@ -210,7 +211,9 @@ impl Search<'_> {
         };
         let [left, right] = [0, 1].map(|at: usize| {
             let rows = sides[at].iter().map(|item| self.base_rows(item)).fold(1.0, f64::max);
-            estimator.origin(expr.children()[at]).map_or((rows, rows), |origin| (origin.distinct, origin.table_rows))
+            estimator
+                .source_estimate(expr.children()[at])
+                .map_or((rows, rows), |origin| (origin.distinct, origin.table_rows))
         });
         ClauseEstimate {
             selectivity: 1.0 / left.0.max(right.0),
@@ -221,37 +224,40 @@ impl Search<'_> {
 
     /// Returns the plans whose join order starts with the relation `item`; `None` if it cannot come first. The right
     /// side of a semi join can come first if it is deduplicated.
-    fn first(&mut self, item: usize) -> Option<JoinSet> {
+    fn initial_candidates(&mut self, item: usize) -> Option<CandidateSet> {
         let (vertex, BaseRelationPaths { is_single, is_volatile, .. }) =
             (&self.graph.vertices[item], &self.bases[item]);
-        let mut set = JoinSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
+        let mut set =
+            CandidateSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
         let is_key = |at: &usize| {
             let clause = &self.graph.clauses[*at];
-            clause.on_of == Some(item) && clause.side_of(item).is_some() && equality(&clause.condition).is_some()
+            clause.on_of == Some(item)
+                && clause.side_of(item).is_some()
+                && as_mergeable_equality(&clause.condition).is_some()
         };
         let plans = match vertex.join_type {
             _ if !vertex.lateral.is_empty() => return None,
             JoinType::Inner => self.bases[item].plans.clone(),
             JoinType::Semi if !vertex.clauses.is_empty() && vertex.clauses.iter().all(is_key) => {
-                vec![(Rc::new(self.distinct(item)), 0)]
+                vec![(Rc::new(self.deduplicate_inner(item)), 0)]
             }
             _ => return None,
         };
         set.rows = cost::clamp_rows(plans[0].0.estimate.rows);
         for (inner, presorted) in plans {
-            set.add(Rc::new(Candidate { join: None, estimate: inner.estimate, inner, presorted }), self.goal);
+            set.add(Rc::new(JoinCandidate { join: None, estimate: inner.estimate, inner, presorted }), self.goal);
         }
         Some(set)
     }
 
     /// Describes the join of the relation `item` to the already joined relations `outer`. Returns `None` if `item` is
     /// among them, or if it depends on a relation that is not joined yet.
-    fn step(&self, outer: &ItemSet, item: usize) -> Option<Step> {
+    fn step(&self, outer: &ItemSet, item: usize) -> Option<JoinStep> {
         let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
             return None;
         }
-        let mut step = Step { item, join_type: vertex.join_type, on: Vec::new(), after: Vec::new() };
+        let mut step = JoinStep { item, join_type: vertex.join_type, on: Vec::new(), after: Vec::new() };
         for at in vertex.clauses.iter().copied() {
             let JoinClause { items, on_of, equivalence, .. } = &self.graph.clauses[at];
             let is_implied = equivalence.is_some()
@@ -268,17 +274,17 @@ impl Search<'_> {
 
     /// Extends the partial join `items` by each remaining relation in turn, and adds the resulting plans to `next`. A
     /// cross join is considered only if one side has a single row, or if no other join is possible.
-    fn extend(&mut self, items: &ItemSet, outer: &JoinSet, next: &mut Level) -> SqlResult<()> {
+    fn extend(&mut self, items: &ItemSet, outer: &CandidateSet, next: &mut JoinLevel) -> SqlResult<()> {
         self.host.check_interrupts()?;
         let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
-        let is_linked = |step: &Step| {
+        let is_linked = |step: &JoinStep| {
             !step.on.is_empty() || !self.graph.vertices[step.item].lateral.is_empty() || self.bases[step.item].is_single
         };
         if !outer.is_single && steps.iter().any(is_linked) {
             steps.retain(is_linked);
         }
         for step in steps {
-            let (items, mut joined) = (items.clone().with(step.item), self.join(outer, Rc::new(step))?);
+            let (items, mut joined) = (items.clone().with(step.item), self.join_candidates(outer, Rc::new(step))?);
             let (candidates, rows, is_single) = (std::mem::take(&mut joined.candidates), joined.rows, joined.is_single);
             let set = next.entry(items).or_insert(joined);
             (set.rows, set.is_single) = (set.rows.min(rows), set.is_single || is_single);
@@ -288,10 +294,10 @@ impl Search<'_> {
     }
 
     /// Returns the estimated number of rows that the join `step` produces per outer row.
-    pub fn fanout(&self, step: &Step, is_unique: bool) -> f64 {
+    pub fn fanout(&self, step: &JoinStep, is_unique: bool) -> f64 {
         let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
         let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
-        for (clause, statistics) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.statistics[*at])) {
+        for (clause, statistics) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.clause_estimates[*at])) {
             let Some(side) = clause.side_of(step.item) else {
                 of_others *= statistics.selectivity;
                 continue;
@@ -310,12 +316,12 @@ impl Search<'_> {
             JoinType::Anti => (1.0 - matches.min(matched)).max(LEAST_UNMATCHED),
             _ => matches,
         };
-        step.after.iter().fold(joined, |rows, at| rows * self.statistics[*at].selectivity)
+        step.after.iter().fold(joined, |rows, at| rows * self.clause_estimates[*at].selectivity)
     }
 
     /// Prunes the partial joins of one size to the `count` cheapest. Before that, all plans that join the same
     /// relations get the same row estimate.
-    fn keep_cheapest(&self, mut level: Level, count: usize) -> Level {
+    fn keep_cheapest(&self, mut level: JoinLevel, count: usize) -> JoinLevel {
         for set in level.values_mut() {
             set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);
         }
@@ -326,7 +332,7 @@ impl Search<'_> {
         sets.sort_by_cached_key(|(_, set)| {
             // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
             // joins. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
-            let cost = |candidate: &Candidate| {
+            let cost = |candidate: &JoinCandidate| {
                 self.goal.cost(
                     cost::per_row(candidate.estimate, cost::GET, set.rows),
                     candidate.presorted,

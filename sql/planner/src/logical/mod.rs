@@ -16,7 +16,7 @@ pub(crate) use outer_joins::reduce_outer_joins;
 use pg::tree::{Column, Expr, Frame, LockStrength, SubLinkKind, WaitPolicy};
 pub(crate) use tree::*;
 pub(crate) use unique::*;
-pub(crate) use usage::Usage;
+pub(crate) use usage::ColumnUsage;
 
 use crate::{
     access::{Path, PathGoal, TableRelation},
@@ -27,7 +27,7 @@ use crate::{
 
 /// One SELECT. The fields are in the order in which SQL applies the clauses.
 #[derive(Clone, Debug)]
-pub(crate) struct Block {
+pub(crate) struct QueryBlock {
     /// The FROM and WHERE clauses, as a join tree.
     pub tree: JoinTree,
     pub grouping: Option<Grouping>,
@@ -92,7 +92,7 @@ pub(crate) struct RowMark {
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum DerivedTable {
-    Block(Block),
+    Block(QueryBlock),
     Set(SetOperation),
     /// A VALUES list: the registers (value slots) of its columns, and its rows of expressions.
     Values(Vec<ColumnId>, Vec<Vec<Expr>>),
@@ -105,7 +105,7 @@ pub(crate) struct SetOperation {
     pub kind: SetOperator,
     pub all: bool,
     /// The inputs: two, or more for [`SetOperator::Union`]. Each has one output column for each of `columns`.
-    pub inputs: Vec<Block>,
+    pub inputs: Vec<QueryBlock>,
     pub columns: Vec<ColumnId>,
     /// The keys by which rows are compared for equality; empty for UNION ALL.
     pub keys: Vec<SortKey>,
@@ -153,7 +153,7 @@ pub(crate) enum SubLink {
 #[derive(Debug)]
 pub(crate) struct SubQuery {
     pub kind: SubLinkKind,
-    pub block: Block,
+    pub block: QueryBlock,
     /// For ANY, ALL and row comparisons: the expression that compares the outer values with a row of the subquery.
     pub test: Option<Expr>,
     /// The lowest column id of the query that directly contains the subquery. Lower ids belong to queries further out.
@@ -172,11 +172,11 @@ pub(crate) struct DerivedPath {
     pub path: Path,
 }
 
-impl Block {
+impl QueryBlock {
     /// Creates a query block that outputs the registers (value slots) `output` of `tree`, with no grouping, sorting or
     /// other clause.
     pub fn new(tree: JoinTree, output: Vec<ColumnId>) -> Self {
-        Block {
+        QueryBlock {
             tree,
             grouping: None,
             window_keys: Vec::new(),

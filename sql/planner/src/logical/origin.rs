@@ -73,20 +73,20 @@ impl BlockOrigin {
         let Query { mut relations, from, filter, set_op: None, .. } = self.query.clone() else { return None };
         let targets = columns
             .iter()
-            .map(|column| self.expose(&mut relations, *column).map(tree::target))
+            .map(|column| self.to_query_column(&mut relations, *column).map(tree::target))
             .collect::<Option<_>>()?;
         Some(Query { relations, from, filter, targets, ..Query::default() })
     }
 
     /// Converts a planner column id back to a column reference of the analysed query. A column that is internal to a
     /// subquery in FROM is first added to that subquery's select list.
-    fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
+    fn to_query_column(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
             if let Some(place) = registers.iter().position(|register| *register == Some(column)) {
                 return variable(relation, at, place);
             }
             let subquery = relation.subquery.as_deref_mut()?;
-            subquery.targets.push(tree::target(inner.as_ref()?.expose(&mut subquery.relations, column)?));
+            subquery.targets.push(tree::target(inner.as_ref()?.to_query_column(&mut subquery.relations, column)?));
             relation.columns = result_columns(subquery);
             variable(relation, at, relation.columns.len() - 1)
         })

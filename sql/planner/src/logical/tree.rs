@@ -61,12 +61,12 @@ pub(crate) fn planned_relation(node: Node, columns: Vec<ColumnId>, outer_columns
     JoinTree::Derived(DerivedRelation { source, columns, outer_columns, is_volatile: false, unique_keys: Vec::new() })
 }
 
-pub(crate) fn each_part<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinTree)) {
+pub(crate) fn for_each_subtree<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinTree)) {
     visit(tree);
     match tree {
-        JoinTree::Inner { items, .. } => items.iter().for_each(|item| each_part(item, visit)),
-        JoinTree::Outer { left, right, .. } => [left, right].into_iter().for_each(|side| each_part(side, visit)),
-        JoinTree::Project { input, .. } => each_part(input, visit),
+        JoinTree::Inner { items, .. } => items.iter().for_each(|item| for_each_subtree(item, visit)),
+        JoinTree::Outer { left, right, .. } => [left, right].into_iter().for_each(|side| for_each_subtree(side, visit)),
+        JoinTree::Project { input, .. } => for_each_subtree(input, visit),
         JoinTree::Table(_) | JoinTree::System(_) | JoinTree::Derived(_) => {}
     }
 }
@@ -74,7 +74,7 @@ pub(crate) fn each_part<'t>(tree: &'t JoinTree, visit: &mut impl FnMut(&'t JoinT
 /// Returns the columns that the relations of a join tree produce.
 pub(crate) fn tree_columns(tree: &JoinTree) -> Columns {
     let mut all = Vec::new();
-    each_part(tree, &mut |part| match part {
+    for_each_subtree(tree, &mut |part| match part {
         JoinTree::Table(table) => all.extend(table_columns(table)),
         JoinTree::System(scan) => all.extend(scan.columns.iter().map(|(column, _)| *column)),
         JoinTree::Derived(relation) => all.extend(&relation.columns),

@@ -1,7 +1,7 @@
 //! Finds the unique keys of relations, as sets of registers (value slots). An empty key means that there is at most one
 //! row.
 
-use super::{Block, DerivedTable, SetOperator};
+use super::{DerivedTable, QueryBlock, SetOperator};
 use crate::{
     access::TableRelation,
     expression::returns_set,
@@ -27,7 +27,7 @@ pub(crate) fn primary_key(relation: &TableRelation) -> Option<Vec<ColumnId>> {
 
 /// Returns the unique keys of a join tree that consists of one relation; a real join gives none. As with a unique
 /// index, keys that contain NULL may occur more than once.
-pub(crate) fn tree_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
+pub(crate) fn tree_unique_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
     match tree {
         JoinTree::Table(relation) => {
             let indexes = relation.table.public_indexes().filter(|index| index.is_strict());
@@ -35,9 +35,9 @@ pub(crate) fn tree_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
             keys.chain(primary_key(relation)).collect()
         }
         JoinTree::Derived(relation) => relation.unique_keys.clone(),
-        JoinTree::Project { input, .. } => tree_keys(input),
+        JoinTree::Project { input, .. } => tree_unique_keys(input),
         JoinTree::Inner { items, .. } if items.is_empty() => vec![Vec::new()],
-        JoinTree::Inner { items, .. } if items.len() == 1 => tree_keys(&items[0]),
+        JoinTree::Inner { items, .. } if items.len() == 1 => tree_unique_keys(&items[0]),
         _ => Vec::new(),
     }
 }
@@ -46,7 +46,7 @@ fn registers(keys: &[SortKey]) -> Vec<ColumnId> {
     keys.iter().map(|key| key.column).collect()
 }
 
-fn block_keys(block: &Block) -> Vec<Vec<ColumnId>> {
+fn block_unique_keys(block: &QueryBlock) -> Vec<Vec<ColumnId>> {
     if !block.limit.with_ties && block.limit.constant_count().is_some_and(|count| count <= 1) {
         return vec![Vec::new()];
     }
@@ -58,9 +58,9 @@ fn block_keys(block: &Block) -> Vec<Vec<ColumnId>> {
 }
 
 /// Returns the unique keys of a subquery or set operation that consist only of its output columns.
-pub(crate) fn derived_keys(derived: &DerivedTable) -> Vec<Vec<ColumnId>> {
+pub(crate) fn derived_unique_keys(derived: &DerivedTable) -> Vec<Vec<ColumnId>> {
     let mut keys = match derived {
-        DerivedTable::Block(block) => block_keys(block),
+        DerivedTable::Block(block) => block_unique_keys(block),
         DerivedTable::Set(set) if !set.all && !matches!(set.kind, SetOperator::Recursive(_)) => {
             vec![registers(&set.keys)]
         }

@@ -2,7 +2,7 @@
 
 use pg::tree::Expr;
 
-use super::{Block, DerivedTable, SetOperator, each_part, tree_columns};
+use super::{DerivedTable, QueryBlock, SetOperator, for_each_subtree, tree_columns};
 use crate::{
     cost::Estimator,
     expression::{Assignments, Columns},
@@ -12,7 +12,7 @@ use crate::{
 
 /// Collects the columns that parts of a query read and produce. Each method adds one part, such as an expression or a
 /// join tree.
-pub(crate) struct Usage<'e> {
+pub(crate) struct ColumnUsage<'e> {
     estimator: &'e Estimator,
     pub read: Columns,
     pub assigned: Columns,
@@ -20,9 +20,9 @@ pub(crate) struct Usage<'e> {
     pub is_volatile: bool,
 }
 
-impl<'e> Usage<'e> {
+impl<'e> ColumnUsage<'e> {
     pub fn new(estimator: &'e Estimator) -> Self {
-        Usage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
+        ColumnUsage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
     }
 
     /// Returns the outer references: the columns that the added query parts read but do not produce.
@@ -47,7 +47,7 @@ impl<'e> Usage<'e> {
         self.exprs(assignments.iter().map(|(_, expr)| expr))
     }
 
-    fn keys(&mut self, keys: &[SortKey]) -> &mut Self {
+    fn add_sort_keys(&mut self, keys: &[SortKey]) -> &mut Self {
         self.read.extend(keys.iter().map(|key| key.column));
         self
     }
@@ -55,12 +55,12 @@ impl<'e> Usage<'e> {
     pub fn trees<'t>(&mut self, trees: impl IntoIterator<Item = &'t JoinTree>) -> &mut Self {
         for tree in trees {
             self.assigned.extend(tree_columns(tree));
-            each_part(tree, &mut |part| _ = self.tree_part(part));
+            for_each_subtree(tree, &mut |part| _ = self.add_tree_node(part));
         }
         self
     }
 
-    fn tree_part(&mut self, part: &JoinTree) -> &mut Self {
+    fn add_tree_node(&mut self, part: &JoinTree) -> &mut Self {
         match part {
             JoinTree::Table(table) => {
                 let sample = table.sample.iter().flat_map(|sample| sample.seed.iter().chain([&sample.percentage]));
@@ -79,24 +79,27 @@ impl<'e> Usage<'e> {
 
     /// Records the columns that a query block reads and produces in all clauses except FROM and WHERE. Merely being an
     /// output column of the block does not count as a read.
-    pub fn clauses(&mut self, block: &Block) -> &mut Self {
+    pub fn clauses(&mut self, block: &QueryBlock) -> &mut Self {
         if let Some(grouping) = &block.grouping {
             self.assignments(&grouping.inputs)
-                .keys(&grouping.keys)
+                .add_sort_keys(&grouping.keys)
                 .assignments(&grouping.calls)
                 .exprs(&grouping.having);
             self.assigned.extend(grouping.sets.iter().flat_map(|sets| &sets.groupings).map(|(column, _)| *column));
         }
         for window in &block.windows {
-            self.keys(&window.partition).keys(&window.order).assignments(&window.calls);
+            self.add_sort_keys(&window.partition).add_sort_keys(&window.order).assignments(&window.calls);
             self.exprs(&window.frame.start).exprs(&window.frame.end);
         }
         self.is_volatile |= !block.row_marks.is_empty();
         self.assignments(&block.window_keys).assignments(&block.projection);
-        self.keys(&block.distinct).keys(&block.sort).exprs(&block.limit.offset).exprs(&block.limit.count)
+        self.add_sort_keys(&block.distinct)
+            .add_sort_keys(&block.sort)
+            .exprs(&block.limit.offset)
+            .exprs(&block.limit.count)
     }
 
-    pub fn block(&mut self, block: &Block) -> &mut Self {
+    pub fn block(&mut self, block: &QueryBlock) -> &mut Self {
         self.trees([&block.tree]).clauses(block)
     }
 

@@ -47,7 +47,12 @@ impl WritePlanner<'_, '_> {
     /// Allocates registers (value slots) for the columns that `clause` reads from its relation number `relation`.
     /// Returns the registers, and an expression that reads each one, keyed by attribute number. `table_oid` is the
     /// attribute number by which the clause refers to `tableoid`.
-    fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
+    fn allocate_row_registers(
+        &mut self,
+        clause: &Query,
+        relation: usize,
+        table_oid: i16,
+    ) -> (RowRegisters, BTreeMap<i16, Expr>) {
         let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
         let user_columns = (1..).zip(columns).map(|(attnum, column)| {
             (attnum, RowColumn::Column(attnum as usize - 1), column.name.as_str(), column.ty, column.typmod)
@@ -72,7 +77,7 @@ impl WritePlanner<'_, '_> {
 
     /// Plans the RETURNING clause. `carried` are the values that it reads from other tables, as in `UPDATE … FROM`. The
     /// SQL analyser numbers `tableoid` and these values as extra columns after the written row's last column.
-    pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
+    pub(super) fn plan_returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;
         let (table_oid, first_carried) =
@@ -80,17 +85,17 @@ impl WritePlanner<'_, '_> {
                 true => (next, next + 1),
                 false => (TABLE_OID, next),
             };
-        let (row, mut exprs) = self.row(clause, 0, table_oid);
+        let (row, mut exprs) = self.allocate_row_registers(clause, 0, table_oid);
         exprs.extend((first_carried..).zip(carried));
         let targets = self.planner.plan_clause(clause, vec![exprs])?.targets.into_iter();
         let columns = targets.map(|value| (self.planner.state().new_column(value.ty), Scalar::new(value))).collect();
         Ok(Some(Returning { row, columns }))
     }
 
-    pub(super) fn on_conflict(&mut self) -> SqlResult<Option<OnConflict>> {
+    pub(super) fn plan_on_conflict(&mut self) -> SqlResult<Option<OnConflict>> {
         let Some(conflict) = &self.write.on_conflict else { return Ok(None) };
         let Some(update) = &conflict.update else { return Ok(Some(OnConflict::Nothing)) };
-        let mut query = self.without_checks(update).clone();
+        let mut query = self.source_query(update).clone();
         let (&[_, FromItem::Relation(proposed)], None) = (&query.from[..], conflict.select) else {
             return Err(SqlError::unsupported("ON CONFLICT DO SELECT"));
         };
@@ -103,28 +108,36 @@ impl WritePlanner<'_, '_> {
         }
         let mut rows = vec![BTreeMap::new(); query.relations.len()];
         let (existing, excluded);
-        (existing, rows[0]) = self.row(&query, 0, TABLE_OID);
-        (excluded, rows[proposed]) = self.row(&query, proposed, TABLE_OID);
+        (existing, rows[0]) = self.allocate_row_registers(&query, 0, TABLE_OID);
+        (excluded, rows[proposed]) = self.allocate_row_registers(&query, proposed, TABLE_OID);
         let clause = self.planner.plan_clause(&query, rows)?;
         let assignments = assigned.into_iter().map(|at| (at, Scalar::new(clause.targets[at].clone()))).collect();
         Ok(Some(OnConflict::Update { existing, excluded, condition: clause.filter.map(Scalar::new), assignments }))
     }
 
-    pub(super) fn policies(&mut self, query: &Query) -> SqlResult<Vec<(RowCheck, RowConditions)>> {
+    pub(super) fn plan_policies(&mut self, query: &Query) -> SqlResult<Vec<(RowCheck, RowConditions)>> {
         let mut policies = Vec::new();
         for check in [RowCheck::Inserted, RowCheck::Updated, RowCheck::BeforeUpdate, RowCheck::BeforeDelete] {
             let Some(clause) = check.of(query) else { continue };
-            policies.push((check, self.conditions(clause, clause.targets.iter().map(|target| &target.name))?));
+            policies.push((check, self.plan_row_conditions(clause, clause.targets.iter().map(|target| &target.name))?));
         }
         Ok(policies)
     }
 
-    pub(super) fn view_checks(&mut self) -> SqlResult<Option<RowConditions>> {
-        self.write.view_check.as_ref().map(|check| self.conditions(&check.query, check.views.iter())).transpose()
+    pub(super) fn plan_view_checks(&mut self) -> SqlResult<Option<RowConditions>> {
+        self.write
+            .view_check
+            .as_ref()
+            .map(|check| self.plan_row_conditions(&check.query, check.views.iter()))
+            .transpose()
     }
 
-    fn conditions<'n>(&mut self, clause: &Query, names: impl Iterator<Item = &'n String>) -> SqlResult<RowConditions> {
-        let (row, exprs) = self.row(clause, 0, TABLE_OID);
+    fn plan_row_conditions<'n>(
+        &mut self,
+        clause: &Query,
+        names: impl Iterator<Item = &'n String>,
+    ) -> SqlResult<RowConditions> {
+        let (row, exprs) = self.allocate_row_registers(clause, 0, TABLE_OID);
         let conditions = self.planner.plan_clause(clause, vec![exprs])?.targets.into_iter().map(Scalar::new);
         Ok(RowConditions { row, conditions: names.cloned().zip(conditions).collect() })
     }

@@ -50,23 +50,23 @@ struct WriteInput {
     recheck: Vec<RecheckStep>,
     actions: Vec<WriteAction>,
     /// The values that RETURNING reads from joined tables (UPDATE … FROM, DELETE … USING), not from the target table.
-    carried: Vec<Expr>,
+    returning_values: Vec<Expr>,
 }
 
 /// Plans an INSERT, UPDATE, DELETE or MERGE. The result's columns are those of RETURNING.
 pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResult<Branch> {
     let write = query.write.as_ref().ok_or_else(|| SqlError::internal("a query was planned as a write"))?;
-    let relation = Arc::new(relation::resolve(planner.state(), query, write)?);
+    let relation = Arc::new(relation::resolve_target(planner.state(), query, write)?);
     let effects = relation::effects(planner.state(), &relation)?;
     planner.state().request.runtime.activate();
     let mut planner = WritePlanner { planner, write, relation };
-    let rows = planner.without_checks(query);
-    let WriteInput { node: input, old_row, recheck, actions, carried } =
+    let rows = planner.source_query(query);
+    let WriteInput { node: input, old_row, recheck, actions, returning_values: carried } =
         match write.kind == WriteKind::Insert || write.instead {
-            true => planner.computed_input(rows)?,
-            false => planner.stored_input(rows)?,
+            true => planner.plan_computed_input(rows)?,
+            false => planner.plan_table_input(rows)?,
         };
-    let returning = planner.returning(carried)?;
+    let returning = planner.plan_returning(carried)?;
     let columns = returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column).collect();
     let estimate =
         cost::per_row(input.estimate, WRITE_COST, if returning.is_some() { input.estimate.rows } else { 0.0 });
@@ -76,9 +76,9 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
         old_row,
         recheck,
         actions,
-        on_conflict: planner.on_conflict()?,
-        policies: planner.policies(query)?,
-        view_checks: planner.view_checks()?,
+        on_conflict: planner.plan_on_conflict()?,
+        policies: planner.plan_policies(query)?,
+        view_checks: planner.plan_view_checks()?,
         returning,
         effects,
         relation: planner.relation,
@@ -90,7 +90,7 @@ impl WritePlanner<'_, '_> {
     /// Returns the query that produces the rows to write. The SQL analyser may wrap it in an outer query that computes
     /// generated columns and checks. That wrapper is removed, because the executor does this work after the BEFORE
     /// triggers.
-    fn without_checks<'q>(&self, query: &'q Query) -> &'q Query {
+    fn source_query<'q>(&self, query: &'q Query) -> &'q Query {
         let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
         let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());
         match &query.relations[..] {
@@ -109,7 +109,7 @@ impl WritePlanner<'_, '_> {
 
     /// Plans the input of an INSERT, or of a write to a view. Such writes never recompute a row after a lock wait, so
     /// the input plan can compute all new values itself.
-    fn computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
+    fn plan_computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
         let (kind, state) = (self.write.kind, self.planner.state());
         let width = query
@@ -130,10 +130,10 @@ impl WritePlanner<'_, '_> {
             WriteKind::Merge => return Err(SqlError::unsupported("MERGE into a view")),
         };
         let actions = vec![WriteAction { is_matched: kind != WriteKind::Insert, condition: None, command }];
-        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, carried: exprs.collect() })
+        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, returning_values: exprs.collect() })
     }
 
-    fn stored_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
+    fn plan_table_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let WriteSource { node, mut targets, table, recheck } = self.planner.plan_source(query, 0)?;
         let (width, identity) = (table.table.visible().count(), 1 + usize::from(self.has_table_oid()));
         let mut carried = targets.split_off(width.min(targets.len()));
@@ -150,7 +150,7 @@ impl WritePlanner<'_, '_> {
             old_row: OldRow::Stored { row: row_identity(table)?, value, may_repeat },
             recheck,
             actions,
-            carried,
+            returning_values: carried,
         })
     }
 
@@ -173,7 +173,7 @@ impl WritePlanner<'_, '_> {
             if when.kind == MatchKind::NotMatchedBySource || write.returning.is_some() {
                 return Err(SqlError::unsupported("MERGE with NOT MATCHED BY SOURCE or RETURNING"));
             }
-            let query = self.without_checks(&when.query);
+            let query = self.source_query(&when.query);
             let clause = self.planner.plan_clause(query, rows.to_vec())?;
             let command = match when.command {
                 MergeCommand::Insert => WriteCommand::Insert(clause.targets.into_iter().map(Scalar::new).collect()),
@@ -203,7 +203,7 @@ pub(crate) fn lock_rows(
             let message = format!("cannot lock rows in materialized view \"{}\"", table.table.name);
             return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let members = relation::members(state, &table.table, !table.only).collect();
+        let members = relation::member_tables(state, &table.table, !table.only).collect();
         Ok(LockedTable { row: row_identity(table)?, members, strength, wait })
     };
     let tables = marks.into_iter().map(locked).collect::<SqlResult<Vec<_>>>()?;

@@ -23,7 +23,7 @@ const ROW_OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Op
 
 /// Returns the tables that store the rows of `table`, with their OIDs. Partitions and inheritance children are included
 /// only if `descends` is true.
-pub(super) fn members<'a>(
+pub(super) fn member_tables<'a>(
     state: &'a PlannerState<'_>,
     table: &'a Table,
     descends: bool,
@@ -35,13 +35,18 @@ pub(super) fn members<'a>(
 }
 
 /// Resolves the target of a write. Fails with 42809 for a materialized view and 0A000 for a system table.
-pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClause) -> SqlResult<ResultRelation> {
+pub(super) fn resolve_target(
+    state: &PlannerState<'_>,
+    query: &Query,
+    write: &WriteClause,
+) -> SqlResult<ResultRelation> {
     let names = state.request.statement.names();
     let stored = || state.find_table(write.table).ok_or_else(|| SqlError::unsupported("a change of a system table"));
     let table = (!write.instead).then(stored).transpose()?;
     table.iter().try_for_each(|table| table.check_changeable())?;
-    let members =
-        table.iter().flat_map(|table| members(state, table, write.inherit || table.family.partitioned_by.is_some()));
+    let members = table
+        .iter()
+        .flat_map(|table| member_tables(state, table, write.inherit || table.family.partitioned_by.is_some()));
     let updated = Vec::from_iter(write.updated.iter().filter_map(|attnum| usize::try_from(attnum - 1).ok()));
     let events = operations(write).into_iter().map(|operation| Event {
         relation: write.table,
@@ -66,8 +71,8 @@ pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClau
         operations: events.map(|event| StatementTriggers::new(names, &event)).collect::<SqlResult<_>>()?,
         arbiters: inferred.map(|conflict| arbiter_names(state, write, &conflict.arbiters)).transpose()?,
         names: Arc::clone(names),
-        members: members.map(|(oid, table)| (oid, (table, OnceLock::new()))).collect(),
-        updated,
+        member_tables: members.map(|(oid, table)| (oid, (table, OnceLock::new()))).collect(),
+        updated_columns: updated,
         table,
     })
 }
@@ -128,7 +133,7 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
     // A row that moves to another partition is deleted and inserted.
     let may_move = does(Operation::Update) && named_table.family.partitioned_by.is_some();
     let assigned =
-        Vec::from_iter(relation.updated.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
+        Vec::from_iter(relation.updated_columns.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
     for table in relation.tables() {
         let may_change = |at: usize| {
             may_move || assigned.contains(&&table.columns[at].name) || table.columns[at].generated.is_some()

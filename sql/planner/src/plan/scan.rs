@@ -112,7 +112,7 @@ impl IndexScan {
     /// hash-sharded index in key order, each range is returned once, not once per shard.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         match self.merged_shards().is_sharded() {
-            true => self.bounds.unspread_spans(environment),
+            true => self.bounds.spans_before_sharding(environment),
             false => self.bounds.spans(environment),
         }
     }

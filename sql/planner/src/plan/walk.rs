@@ -60,7 +60,7 @@ impl SubplanKind {
         match self {
             SubplanKind::Exists | SubplanKind::Scalar | SubplanKind::Row | SubplanKind::Array => Vec::new(),
             SubplanKind::Any(test) | SubplanKind::All(test) | SubplanKind::RowCompare(test) => vec![test],
-            SubplanKind::Hashed(keys) => sides(keys).collect(),
+            SubplanKind::Hashed(keys) => join_key_exprs(keys).collect(),
         }
     }
 }
@@ -105,7 +105,7 @@ impl Node {
             NodeKind::Project(project) => project.columns.iter().map(|(_, value)| value).collect(),
             NodeKind::Limit(limit) => limit.offset.iter().chain(&limit.count).collect(),
             NodeKind::NestedLoop(join) => join.conditions.iter().collect(),
-            NodeKind::HashJoin(join) => sides(&join.keys).chain(&join.conditions).collect(),
+            NodeKind::HashJoin(join) => join_key_exprs(&join.keys).chain(&join.conditions).collect(),
             NodeKind::Append(append) => append.pruning.iter().flat_map(|pruning| pruning.scalars()).collect(),
             NodeKind::LockRows(lock) => lock.scalars(),
             NodeKind::ModifyTable(modify) => modify.scalars(),
@@ -164,7 +164,7 @@ impl Node {
     }
 }
 
-fn sides(keys: &[JoinKey]) -> impl Iterator<Item = &Scalar> {
+fn join_key_exprs(keys: &[JoinKey]) -> impl Iterator<Item = &Scalar> {
     keys.iter().flat_map(|key| [&key.outer, &key.inner])
 }
 

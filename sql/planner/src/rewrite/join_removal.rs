@@ -10,7 +10,7 @@ use pg::{
 use crate::{
     expression::{Columns, as_equality},
     join::JoinTree,
-    logical::{Usage, tree_columns, tree_keys},
+    logical::{ColumnUsage, tree_columns, tree_unique_keys},
     plan::ColumnId,
     state::PlannerState,
 };
@@ -19,7 +19,7 @@ use crate::{
 /// clause, and `read` has the columns that are used above the join.
 pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
     let columns = tree_columns(right);
-    if !columns.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
+    if !columns.is_disjoint(read) || ColumnUsage::new(&state.estimator).trees([right]).is_volatile {
         return false;
     }
     let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);
@@ -27,7 +27,7 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
         .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&columns))
         .filter_map(|(key, _)| key_column(key))
         .collect();
-    tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
+    tree_unique_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
 }
 
 /// Returns the column that `operand` is, ignoring casts that preserve uniqueness. A cast to `character` gives `None`,

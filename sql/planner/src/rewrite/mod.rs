@@ -19,13 +19,13 @@ pub(crate) use tree::simplify_tree;
 use crate::{
     expression::{Assignments, Columns, conjunction, into_conjuncts, returns_set, take},
     join::JoinTree,
-    logical::{Block, Grouping, each_part, primary_key, table_columns, take_tree},
+    logical::{Grouping, QueryBlock, for_each_subtree, primary_key, table_columns, take_tree},
     plan::SortKey,
     state::PlannerState,
 };
 
-/// Simplifies a block, assuming that all of [`Block::output`] is read.
-pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut Block) -> SqlResult<()> {
+/// Simplifies a block, assuming that all of [`QueryBlock::output`] is read.
+pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut QueryBlock) -> SqlResult<()> {
     state.check_interrupts()?;
     let read = &mut Columns::from_iter(block.output.iter().copied());
     read.extend(block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)));
@@ -100,7 +100,7 @@ fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     }
     // Under a nondeterministic collation, a group may hold several values of the primary key.
     let is_exact_on = |key: &crate::plan::SortKey, column| key.column == column && !key.order.merges_texts();
-    each_part(tree, &mut |part| {
+    for_each_subtree(tree, &mut |part| {
         if let JoinTree::Table(table) = part
             && let Some(primary) = primary_key(table)
             && primary.iter().all(|column| grouping.keys.iter().any(|key| is_exact_on(key, *column)))

@@ -13,7 +13,7 @@ use crate::{
     cost::{self, SubplanSummary},
     expression::{Columns, as_equality, as_subplan, conjuncts, take, try_walk},
     finalize,
-    logical::{Block, SubLink, SubQuery, Usage, inner_join, items_of},
+    logical::{ColumnUsage, QueryBlock, SubLink, SubQuery, inner_join, items_of},
     plan::{JoinKey, Node, Scalar, Subplan, SubplanId, SubplanKind},
     state::PlannerState,
     upper,
@@ -49,7 +49,7 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     simplify_block(state, &mut subquery.block)?;
     let is_exists = subquery.kind == SubLinkKind::Exists;
     let root = plan_root(state, &subquery.block, is_exists.then_some(1.0))?;
-    let hashed = if is_exists { hashed_exists(state, &subquery, &root)? } else { None };
+    let hashed = if is_exists { plan_hashed_exists(state, &subquery, &root)? } else { None };
     let is_hashed_exists = hashed.is_some();
     let is_correlated = !is_hashed_exists && root.outer_columns.iter().any(|column| *column >= subquery.level_start);
     let is_volatile = is_correlated && !root.is_repeatable;
@@ -66,7 +66,7 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
         _ => plan.reruns = is_volatile,
     }
-    let mut usage = Usage::new(&state.estimator);
+    let mut usage = ColumnUsage::new(&state.estimator);
     usage.exprs(plan.kind.scalars().into_iter().map(Scalar::expr)).read.extend(&plan.outer_columns);
     usage.assigned.extend(&plan.output);
     let cost = match plan.kind {
@@ -81,7 +81,7 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     Ok(SubLink::Planned { plan, is_hashed_exists, readers: 1 })
 }
 
-fn plan_root(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlResult<Node> {
+fn plan_root(state: &mut PlannerState, block: &QueryBlock, rows: Option<f64>) -> SqlResult<Node> {
     let mut root = upper::plan_query(state, block, rows)?;
     finalize::resolve_columns(state, &mut root, &block.output);
     Ok(root)
@@ -118,11 +118,11 @@ fn hash_key(state: &PlannerState, condition: &Expr, columns: &Columns) -> Option
 
 /// Plans `EXISTS (SELECT FROM t WHERE t.a = x)` as a hashed `x IN (SELECT a FROM t)`, unless an index makes the
 /// `correlated` plan cheap.
-fn hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Node) -> SqlResult<Option<Subplan>> {
+fn plan_hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Node) -> SqlResult<Option<Subplan>> {
     let outer: Columns =
         correlated.outer_columns.iter().copied().filter(|column| *column >= subquery.level_start).collect();
     let (items, conditions) = items_of(&subquery.block.tree);
-    let mut from = Usage::new(&state.estimator);
+    let mut from = ColumnUsage::new(&state.estimator);
     let is_simple = subquery.block.is_plain() && subquery.block.output.is_empty() && correlated.is_repeatable;
     if !is_simple || outer.is_empty() || from.trees(items).reads_any(&outer) {
         return Ok(None);
@@ -132,7 +132,7 @@ fn hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Nod
     let keys: Option<Vec<_>> = joining.into_iter().map(|part| hash_key(state, part, &from.assigned)).collect();
     let Some(keys) = keys else { return Ok(None) };
     let output = keys.iter().flat_map(|key| state.estimator.columns(key.inner.expr())).collect();
-    let block = Block::new(inner_join(items.to_vec(), local.into_iter().cloned().collect()), output);
+    let block = QueryBlock::new(inner_join(items.to_vec(), local.into_iter().cloned().collect()), output);
     let root = plan_root(state, &block, None)?;
     let is_cheaper = root.estimate.total <= RUNS_PER_HASH_TABLE * correlated.estimate.total;
     Ok(is_cheaper.then(|| Subplan::new(SubplanKind::Hashed(keys), root, block.output)))

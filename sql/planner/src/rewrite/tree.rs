@@ -11,7 +11,7 @@ use crate::{
     expression::{Columns, conjunction, take},
     join::{DerivedRelation, DerivedSource, JoinTree},
     logical::{
-        DerivedTable, SetOperation, SetOperator, Usage, derived_keys, inner_join, no_rows, outer_join,
+        ColumnUsage, DerivedTable, SetOperation, SetOperator, derived_unique_keys, inner_join, no_rows, outer_join,
         planned_relation, with_placeholders,
     },
     plan::{ColumnId, JoinType, Scalar},
@@ -93,14 +93,14 @@ fn simplify_derived(
         DerivedTable::Values(_, rows) => rows.iter_mut().flatten().try_for_each(|value| fold(state, value))?,
         DerivedTable::Functions(functions) => functions.calls.iter_mut().try_for_each(|(call, _)| fold(state, call))?,
     }
-    let mut usage = Usage::new(&state.estimator);
+    let mut usage = ColumnUsage::new(&state.estimator);
     relation.is_volatile = usage.derived(&derived).is_volatile;
     // Dropping unused columns may have removed outer references. A volatile LATERAL subquery keeps its original list of
     // them, so that it still runs once per outer row.
     if !relation.is_volatile {
         relation.outer_columns = usage.outer_columns();
     }
-    (relation.columns, relation.unique_keys) = (derived.columns().to_vec(), derived_keys(&derived));
+    (relation.columns, relation.unique_keys) = (derived.columns().to_vec(), derived_unique_keys(&derived));
     relation.source = match derived {
         DerivedTable::Values(columns, rows) => DerivedSource::Node(upper::plan_values(state, columns, rows)),
         DerivedTable::Functions(functions) => DerivedSource::Node(upper::plan_functions(state, functions)),

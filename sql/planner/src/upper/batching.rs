@@ -9,7 +9,7 @@ use pg::{
     tree::{Expr, ExprKind},
 };
 
-use super::stream::Stream;
+use super::stream::OrderedPlan;
 use crate::{
     cost,
     expression::{Assignments, Columns, as_subplan, boolean, is_not_null},
@@ -33,11 +33,11 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
     }
     for id in candidates.into_iter().take(MAX_JOINS) {
         let SubLink::Planned { plan, readers: 1, .. } = &state.sublinks[id.index()] else { continue };
-        if !is_lookup(plan, &own_columns) {
+        if !can_become_lookup_join(plan, &own_columns) {
             continue;
         }
         let (root, is_exists) = (plan.root.clone(), matches!(plan.kind, SubplanKind::Exists));
-        let (inner, result) = if is_exists { first_row(state, root) } else { (root, plan.output[0]) };
+        let (inner, result) = if is_exists { limit_to_first_row(state, root) } else { (root, plan.output[0]) };
         for (_, expr) in assignments.iter_mut() {
             expr.each_mut(0, &mut |part, _| {
                 if as_subplan(part) == Some(id) {
@@ -47,7 +47,7 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
                 false
             });
         }
-        let shared = cost::shared_round_trips(&inner);
+        let shared = cost::batchable_cost(&inner);
         let mut estimate =
             cost::per_row(input.estimate, (inner.estimate.total - shared).max(cost::GET), input.estimate.rows);
         (estimate.startup, estimate.total) = (estimate.startup + shared, estimate.total + shared);
@@ -60,9 +60,9 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
 
 /// Limits a subquery to its first row, and adds a boolean column that is true in that row. Returns the plan and that
 /// column.
-fn first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
+fn limit_to_first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
     let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
-    let input = Stream::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
+    let input = OrderedPlan::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
     let (marker, estimate) = (state.new_column(oid::BOOL), input.estimate);
     let columns = vec![(marker, Scalar::new(boolean(true)))];
     (Node::new(NodeKind::Project(Project { input, columns }), estimate), marker)
@@ -93,11 +93,11 @@ fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> 
 
 /// Returns whether a subquery can become a lookup join. It must scan a table, read some of the outer columns `outer`,
 /// and not be volatile. It must also be an EXISTS, or a scalar subquery with at most one row.
-fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
+fn can_become_lookup_join(plan: &Subplan, outer: &Columns) -> bool {
     let is_single = matches!(plan.kind, SubplanKind::Scalar) && has_one_row_at_most(&plan.root);
     (is_single || matches!(plan.kind, SubplanKind::Exists))
         && plan.root.is_repeatable
-        && cost::shared_round_trips(&plan.root) > 0.0
+        && cost::batchable_cost(&plan.root) > 0.0
         && plan.outer_columns.iter().any(|column| outer.contains(column))
 }
 

@@ -2,12 +2,12 @@
 
 use pg::tree::Expr;
 
-use super::stream::common_prefix;
+use super::stream::common_prefix_length;
 use crate::{
     access::PathGoal,
     cost,
     expression::{Columns, returns_set, substitute},
-    logical::{Block, Grouping, LimitClause, WindowClause},
+    logical::{Grouping, LimitClause, QueryBlock, WindowClause},
     plan::SortKey,
     state::PlannerState,
 };
@@ -19,25 +19,25 @@ const ROWS_PER_GROUP: f64 = 10.0;
 /// The sort order and number of rows that a step wants from its input. Unlike in a [`PathGoal`], the sort keys are
 /// registers (value slots) instead of expressions.
 #[derive(Clone, Default)]
-pub(super) struct Demand {
+pub(super) struct OrderRequirement {
     pub order: Vec<SortKey>,
     pub can_hash: bool,
     pub rows: Option<f64>,
 }
 
-impl Demand {
-    pub fn below_filter(&self, state: &PlannerState, conditions: &[Expr]) -> Demand {
+impl OrderRequirement {
+    pub fn below_filter(&self, state: &PlannerState, conditions: &[Expr]) -> OrderRequirement {
         let rows = self.rows.map(|rows| rows / state.estimator.selectivity(conditions));
-        Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
+        OrderRequirement { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
     }
 
     /// Returns the order and row count that a plan step needs from its input; `self` is what is needed from its output.
     /// The step requires input sorted by `order`, and reads `fan_in` input rows per output row.
-    fn demand_on_input(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
+    fn demand_on_input(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> OrderRequirement {
         // The row limit applies to the input only if no full sort follows this step, because a full sort reads all
         // rows.
-        let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
-        Demand { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
+        let stops_early = self.order.is_empty() || common_prefix_length(&self.order, &order) > 0;
+        OrderRequirement { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn rows_below_limit(limit: &LimitClause, wanted_rows: Option<f64>) ->
 }
 
 /// Returns `keys` in their order, without duplicates.
-fn merged<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
+fn deduplicate_keys<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
     let mut order = Vec::new();
     for key in keys {
         if !order.contains(key) {
@@ -68,25 +68,25 @@ fn merged<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
 }
 
 /// Returns the sort order for DISTINCT ON: its keys, then ORDER BY. The row to keep then comes first in each group.
-pub(super) fn distinct_order(block: &Block) -> Vec<SortKey> {
-    merged(block.distinct.iter().chain(&block.sort))
+pub(super) fn distinct_order(block: &QueryBlock) -> Vec<SortKey> {
+    deduplicate_keys(block.distinct.iter().chain(&block.sort))
 }
 
 pub(super) fn window_order(window: &WindowClause) -> Vec<SortKey> {
-    merged(window.partition.iter().chain(&window.order))
+    deduplicate_keys(window.partition.iter().chain(&window.order))
 }
 
 /// Returns the GROUP BY keys, reordered so that those that are a prefix of ORDER BY come first.
-pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
-    merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
+pub(super) fn group_order(block: &QueryBlock, grouping: &Grouping) -> Vec<SortKey> {
+    deduplicate_keys(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
 
 /// Returns the sort order and row count that a query block wants from its joins, and the same order as sort keys. The
 /// order ends before the first key that reads `computed`, the columns that exist only after the joins.
-pub(super) fn of_joins(
+pub(super) fn join_goal(
     state: &PlannerState,
-    block: &Block,
-    reader: &Demand,
+    block: &QueryBlock,
+    reader: &OrderRequirement,
     computed: &Columns,
 ) -> (PathGoal, Vec<SortKey>) {
     let mut demand = reader.clone();
@@ -111,7 +111,7 @@ pub(super) fn of_joins(
         }
     }
     match &block.grouping {
-        Some(grouping) if grouping.keys.is_empty() || grouping.sets.is_some() => demand = Demand::default(),
+        Some(grouping) if grouping.keys.is_empty() || grouping.sets.is_some() => demand = OrderRequirement::default(),
         Some(grouping) => demand = demand.demand_on_input(group_order(block, grouping), true, ROWS_PER_GROUP),
         None => {}
     }

@@ -8,12 +8,12 @@ use pg::{
 use super::{
     goal::{group_order, window_order},
     projection::project,
-    stream::{Stream, group_count, needs_sort, row_cost},
+    stream::{OrderedPlan, group_count, has_record_key, row_cost},
 };
 use crate::{
     cost,
     expression::{Assignments, sorts_rows},
-    logical::{Block, Grouping, WindowClause},
+    logical::{Grouping, QueryBlock, WindowClause},
     plan::{Aggregate, Node, NodeKind, Window},
     state::PlannerState,
 };
@@ -23,11 +23,16 @@ use crate::{
 const SORTED_GROUP_ROWS: f64 = 1000.0;
 
 /// Plans the aggregation, without HAVING. It streams if the input is sorted by the group keys, and hashes otherwise.
-pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, grouping: &Grouping) -> Stream {
+pub(super) fn plan_aggregate(
+    state: &mut PlannerState,
+    input: OrderedPlan,
+    block: &QueryBlock,
+    grouping: &Grouping,
+) -> OrderedPlan {
     let Grouping { keys, sets, .. } = grouping;
     let mut input = project(state, input, grouping.inputs.clone());
     let is_small = input.node.estimate.rows <= SORTED_GROUP_ROWS;
-    let sorts = needs_sort(state, keys) || (is_small && grouping.calls.iter().any(|(_, call)| sorts_rows(call)));
+    let sorts = has_record_key(state, keys) || (is_small && grouping.calls.iter().any(|(_, call)| sorts_rows(call)));
     if sorts && sets.is_none() && !input.is_grouped_by(keys) {
         input = input.sort(&group_order(block, grouping), None);
     }
@@ -45,16 +50,16 @@ pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, 
     let calls = grouping.calls.iter().map(|(column, call)| (*column, AggregateCall::new(call.clone()))).collect();
     let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };
     let order = input.order.into_iter().take_while(|key| is_sorted && keys.contains(key)).collect();
-    Stream { node: Node::new(NodeKind::Aggregate(aggregate), estimate), order }
+    OrderedPlan { node: Node::new(NodeKind::Aggregate(aggregate), estimate), order }
 }
 
 fn calls_cost(state: &PlannerState, calls: &Assignments) -> f64 {
     row_cost(state, calls.iter().map(|(_, call)| call)) + calls.len() as f64 * cost::OPERATOR
 }
 
-pub(super) fn window(state: &PlannerState, input: Stream, clause: &WindowClause) -> Stream {
+pub(super) fn plan_window(state: &PlannerState, input: OrderedPlan, clause: &WindowClause) -> OrderedPlan {
     let keys = window_order(clause);
-    let Stream { node: input, order } = input.sort(&keys, None);
+    let OrderedPlan { node: input, order } = input.sort(&keys, None);
     let per_row = calls_cost(state, &clause.calls) + 2.0 * cost::ROW;
     let estimate = match keys.is_empty() {
         true => cost::blocking(input.estimate, per_row, input.estimate.rows),
@@ -67,5 +72,5 @@ pub(super) fn window(state: &PlannerState, input: Stream, clause: &WindowClause)
         frame: WindowFrame::new(clause.frame.clone()),
         calls: clause.calls.iter().map(|(column, call)| (*column, WindowCall::new(call.clone()))).collect(),
     };
-    Stream { node: Node::new(NodeKind::Window(window), estimate), order }
+    OrderedPlan { node: Node::new(NodeKind::Window(window), estimate), order }
 }

@@ -9,7 +9,7 @@ use crate::{
     cost::Estimator,
     expression::{Columns, conjunction},
     join::{self, JoinProblem, JoinTree},
-    logical::{RowMark, each_part, table_columns, tree_columns},
+    logical::{RowMark, for_each_subtree, table_columns, tree_columns},
     plan::{JoinType, RecheckStep, Scalar},
     state::PlannerState,
 };
@@ -24,8 +24,8 @@ pub(crate) fn plan_joins(
     locked: Columns,
 ) -> SqlResult<(Path, Vec<RecheckStep>)> {
     needed.extend(&locked);
-    let mut recheck = Recheck { estimator: &state.estimator, changed: locked, steps: Vec::new() };
-    if !recheck.changed.is_empty() {
+    let mut recheck = RecheckBuilder { estimator: &state.estimator, changeable_columns: locked, steps: Vec::new() };
+    if !recheck.changeable_columns.is_empty() {
         let conditions = recheck.visit(&tree);
         recheck.steps.extend(conditions.into_iter().map(|condition| RecheckStep::Condition(Scalar::new(condition))));
     }
@@ -34,19 +34,19 @@ pub(crate) fn plan_joins(
     Ok((join::plan(state, JoinProblem { tree, needed, goal })?, steps))
 }
 
-struct Recheck<'e> {
+struct RecheckBuilder<'e> {
     estimator: &'e Estimator,
     /// The columns whose values may change when locking finds a newer version of a row.
-    changed: Columns,
+    changeable_columns: Columns,
     steps: Vec<RecheckStep>,
 }
 
-impl Recheck<'_> {
+impl RecheckBuilder<'_> {
     fn can_change(&self, expr: &Expr) -> bool {
-        !self.estimator.columns(expr).is_disjoint(&self.changed) || self.estimator.is_volatile(expr)
+        !self.estimator.columns(expr).is_disjoint(&self.changeable_columns) || self.estimator.is_volatile(expr)
     }
 
-    fn affected(&self, mut below: Vec<Expr>, exprs: &[Expr]) -> Vec<Expr> {
+    fn add_affected_conditions(&self, mut below: Vec<Expr>, exprs: &[Expr]) -> Vec<Expr> {
         below.extend(exprs.iter().filter(|condition| self.can_change(condition)).cloned());
         below
     }
@@ -55,17 +55,17 @@ impl Recheck<'_> {
     /// Returns the conditions in `tree` that must then be tested again.
     fn visit(&mut self, tree: &JoinTree) -> Vec<Expr> {
         match tree {
-            JoinTree::Table(table) => self.affected(Vec::new(), &table.security),
+            JoinTree::Table(table) => self.add_affected_conditions(Vec::new(), &table.security),
             JoinTree::System(_) | JoinTree::Derived(_) => Vec::new(),
             JoinTree::Inner { items, conditions } => {
                 let below = items.iter().flat_map(|item| self.visit(item)).collect();
-                self.affected(below, conditions)
+                self.add_affected_conditions(below, conditions)
             }
             JoinTree::Project { input, columns } => {
                 let below = self.visit(input);
                 for (column, expr) in columns {
                     if self.can_change(expr) {
-                        self.changed.insert(*column);
+                        self.changeable_columns.insert(*column);
                         self.steps.push(RecheckStep::Assign(*column, Scalar::new(expr.clone())));
                     }
                 }
@@ -75,12 +75,12 @@ impl Recheck<'_> {
             JoinTree::Outer { join_type: JoinType::Anti, left, .. } => self.visit(left),
             JoinTree::Outer { join_type, left, right, conditions } => {
                 let (mut below, of_right) = (self.visit(left), self.visit(right));
-                let on = self.affected(of_right, conditions);
+                let on = self.add_affected_conditions(of_right, conditions);
                 if *join_type == JoinType::Semi {
                     below.extend(on);
                 } else if !on.is_empty() {
                     let columns = Vec::from_iter(tree_columns(right));
-                    self.changed.extend(&columns);
+                    self.changeable_columns.extend(&columns);
                     self.steps.push(RecheckStep::OuterJoin(Scalar::new(conjunction(on)), columns));
                 }
                 below
@@ -95,7 +95,7 @@ pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult
         return Ok(());
     }
     let mut nullable = Columns::new();
-    each_part(tree, &mut |part| match part {
+    for_each_subtree(tree, &mut |part| match part {
         JoinTree::Outer { join_type: JoinType::Full, .. } => nullable.extend(tree_columns(part)),
         JoinTree::Outer { right, .. } => nullable.extend(tree_columns(right)),
         _ => {}

@@ -14,30 +14,30 @@ use pg::{
     tree::{self, Expr, ExprKind},
 };
 
-use super::stream::Stream;
+use super::stream::OrderedPlan;
 use crate::{
     access::PathGoal,
     cost,
     expression::is_not_null,
     join::{self, JoinProblem, JoinTree},
-    logical::{Grouping, LimitClause, Usage, inner_join, items_of},
+    logical::{ColumnUsage, Grouping, LimitClause, inner_join, items_of},
     plan::{Aggregate, ColumnId, Estimate, JoinType, NestedLoop, Node, NodeKind},
     state::PlannerState,
 };
 
 /// Returns the cheaper of two plans: `plain`, which aggregates all rows, or one that answers each `min` or `max` call
 /// by reading one end of an index.
-pub(super) fn choose(
+pub(super) fn choose_min_max_plan(
     state: &mut PlannerState,
-    plain: Stream,
+    plain: OrderedPlan,
     tree: &JoinTree,
     grouping: &Grouping,
-) -> SqlResult<Stream> {
+) -> SqlResult<OrderedPlan> {
     let applies = grouping.keys.is_empty()
         && grouping.sets.is_none()
         && matches!(items_of(tree).0, [JoinTree::Table(table)] if table.sample.is_none())
         && grouping.calls.iter().all(|(_, call)| as_extremum(call).is_some())
-        && !Usage::new(&state.estimator).trees([tree]).assignments(&grouping.calls).is_volatile;
+        && !ColumnUsage::new(&state.estimator).trees([tree]).assignments(&grouping.calls).is_volatile;
     if !applies {
         return Ok(plain);
     }
@@ -49,7 +49,7 @@ pub(super) fn choose(
         let join = NestedLoop { join_type: JoinType::Inner, outer, inner, conditions: Vec::new(), is_batched: false };
         Node::new(NodeKind::NestedLoop(join), estimate)
     });
-    Ok(combined.filter(|node| node.estimate.total < plain.node.estimate.total).map_or(plain, Stream::unordered))
+    Ok(combined.filter(|node| node.estimate.total < plain.node.estimate.total).map_or(plain, OrderedPlan::unordered))
 }
 
 /// If `call` is a built-in `min` or `max` that an index could answer, returns its argument and whether it is `max`.
@@ -76,7 +76,8 @@ fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: 
         let path = join::plan(state, problem)?;
         if path.presorted > 0 {
             let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
-            let input = Stream::unordered(path.node).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
+            let input =
+                OrderedPlan::unordered(path.node).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
             let estimate = cost::blocking(input.estimate, cost::OPERATOR, 1.0);
             let calls = vec![(column, AggregateCall::new(call.clone()))];
             let aggregate = Aggregate { input, keys: Vec::new(), is_sorted: true, calls, grouping_sets: None };

@@ -31,29 +31,34 @@ use pg::tree::Expr;
 pub(crate) use push_down::pushable_columns;
 
 use self::{
-    goal::{Demand, distinct_order},
-    stream::{Stream, common_prefix},
+    goal::{OrderRequirement, distinct_order},
+    stream::{OrderedPlan, common_prefix_length},
 };
 use crate::{
     columnar::{self, BlockRequirements},
     expression::Columns,
-    logical::{Block, Usage, reduce_outer_joins, table_columns},
+    logical::{ColumnUsage, QueryBlock, reduce_outer_joins, table_columns},
     modify,
     plan::{Node, NodeKind, RecheckStep, Scalar},
     state::PlannerState,
 };
 
 /// Plans a simplified block for a consumer that wants `rows` rows (`None`: all).
-pub(crate) fn plan_query(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlResult<Node> {
-    Ok(plan_block(state, block, Vec::new(), &Demand { rows, ..Demand::default() })?.node)
+pub(crate) fn plan_query(state: &mut PlannerState, block: &QueryBlock, rows: Option<f64>) -> SqlResult<Node> {
+    Ok(plan_block(state, block, Vec::new(), &OrderRequirement { rows, ..OrderRequirement::default() })?.node)
 }
 
 /// Plans a query block, filtered by `conditions` on its output columns.
-fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, demand: &Demand) -> SqlResult<Stream> {
+fn plan_block(
+    state: &mut PlannerState,
+    block: &QueryBlock,
+    conditions: Vec<Expr>,
+    demand: &OrderRequirement,
+) -> SqlResult<OrderedPlan> {
     state.check_interrupts()?;
     let mut restricted = Cow::Borrowed(block);
     let above = push_down::push_into_block(state, &mut restricted, conditions.clone())?;
-    run_condition::limit_block(&mut restricted, &above);
+    run_condition::add_row_number_limit(&mut restricted, &above);
     let stream = plan_clauses(state, &restricted, &demand.below_filter(state, &above))?.filter(state, above);
     let Some(origin) = block.origin.as_ref().filter(|_| conditions.is_empty() || !block.is_barrier) else {
         return Ok(stream);
@@ -63,16 +68,16 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
         columns: &block.output,
         wanted_rows: demand.rows,
         loses_order: !demand.can_hash
-            && common_prefix(&stream.order, &demand.order) > common_prefix(&order, &demand.order),
+            && common_prefix_length(&stream.order, &demand.order) > common_prefix_length(&order, &demand.order),
         only_projects: conditions.is_empty() && (block.is_plain() || has_small_windows(block, &stream.node)),
     };
-    let leaf = columnar::choose(state, &stream.node, offer, || origin.result_query(&block.output, &conditions));
-    Ok(leaf.map_or(stream, |node| Stream { node, order }))
+    let leaf = columnar::choose_engine(state, &stream.node, offer, || origin.result_query(&block.output, &conditions));
+    Ok(leaf.map_or(stream, |node| OrderedPlan { node, order }))
 }
 
 /// Returns whether the query block has window functions over few rows. Such a block stays on the row executor: the
 /// columnar engine would be no faster, and would return the window partitions in a different order.
-fn has_small_windows(block: &Block, plan: &Node) -> bool {
+fn has_small_windows(block: &QueryBlock, plan: &Node) -> bool {
     const FEW_ROWS: f64 = 1000.0;
     let mut nodes = std::iter::successors(Some(plan), |node| node.inputs().first().copied());
     !block.windows.is_empty()
@@ -82,18 +87,19 @@ fn has_small_windows(block: &Block, plan: &Node) -> bool {
             .is_some_and(|node| node.estimate.rows < FEW_ROWS)
 }
 
-fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<Stream> {
+fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequirement) -> SqlResult<OrderedPlan> {
     let (mut stream, mut recheck) = plan_from(state, block, demand)?;
     let distance = stream.node.distance_key().cloned();
     if let Some(grouping) = &block.grouping {
-        stream = grouping::aggregate(state, stream, block, grouping);
-        stream = min_max::choose(state, stream, &block.tree, grouping)?.filter(state, grouping.having.clone());
+        stream = grouping::plan_aggregate(state, stream, block, grouping);
+        stream =
+            min_max::choose_min_max_plan(state, stream, &block.tree, grouping)?.filter(state, grouping.having.clone());
     }
-    stream = projection::project(state, stream, nearest::reuse(distance.as_ref(), block.window_keys.clone()));
+    stream = projection::project(state, stream, nearest::reuse_distance(distance.as_ref(), block.window_keys.clone()));
     for window in &block.windows {
-        stream = grouping::window(state, stream, window);
+        stream = grouping::plan_window(state, stream, window);
     }
-    let (early, mut postponed) = projection::split(state, block);
+    let (early, mut postponed) = projection::split_target_list(state, block);
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
@@ -102,7 +108,7 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));
-    stream = projection::project(state, stream, nearest::reuse(distance.as_ref(), early));
+    stream = projection::project(state, stream, nearest::reuse_distance(distance.as_ref(), early));
     if block.is_distinct_on || reads_all {
         stream = stream.sort(&distinct_order(block), None);
     }
@@ -117,11 +123,11 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
         recheck.extend(volatile.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
         stream = projection::project(state, stream, volatile);
         // Locking may substitute a newer row version with other sort keys, so the rows no longer count as sorted.
-        stream = Stream::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
+        stream = OrderedPlan::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
     }
     stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);
     if distance.is_some() {
-        stream = Stream::unordered(stream.node).sort(&block.sort, None);
+        stream = OrderedPlan::unordered(stream.node).sort(&block.sort, None);
     }
     stream.node.estimate.width = state.estimator.width(block.output.iter().copied());
     Ok(stream)
@@ -129,13 +135,17 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
 
 /// Plans FROM and WHERE. For a query with FOR UPDATE or similar, also returns the steps that recheck a concurrently
 /// updated row (EvalPlanQual).
-fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<(Stream, Vec<RecheckStep>)> {
+fn plan_from(
+    state: &mut PlannerState,
+    block: &QueryBlock,
+    demand: &OrderRequirement,
+) -> SqlResult<(OrderedPlan, Vec<RecheckStep>)> {
     let tree = reduce_outer_joins(block.tree.clone());
     locking::check_outer_joins(&tree, &block.row_marks)?;
-    let mut usage = Usage::new(&state.estimator);
+    let mut usage = ColumnUsage::new(&state.estimator);
     usage.clauses(block).read.extend(&block.output);
     let columns = usage.outer_columns();
-    let (mut goal, mut order) = goal::of_joins(state, block, demand, &usage.assigned);
+    let (mut goal, mut order) = goal::join_goal(state, block, demand, &usage.assigned);
     goal.distance = nearest::distance_key(state, block, &goal);
     let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
     let (wanted_rows, can_hash, is_ordered) = (goal.rows, goal.can_hash, !goal.order.is_empty());
@@ -147,10 +157,10 @@ fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlRes
         only_projects: false,
     };
     if let Some(origin) = block.origin.as_ref().filter(|_| block.row_marks.is_empty())
-        && let Some(leaf) = columnar::choose(state, &path.node, offer, || origin.join_query(&columns))
+        && let Some(leaf) = columnar::choose_engine(state, &path.node, offer, || origin.join_query(&columns))
     {
-        return Ok((Stream::unordered(leaf), recheck));
+        return Ok((OrderedPlan::unordered(leaf), recheck));
     }
     order.truncate(path.presorted);
-    Ok((Stream { node: path.node, order }, recheck))
+    Ok((OrderedPlan { node: path.node, order }, recheck))
 }

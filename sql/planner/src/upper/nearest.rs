@@ -2,22 +2,22 @@
 
 use pg::{eval::SortOrder, extensions::vector_index::Metric, oid, tree::ExprKind};
 
-use super::{goal::window_order, stream::common_prefix};
+use super::{goal::window_order, stream::common_prefix_length};
 use crate::{
     access::PathGoal,
     expression::Assignments,
-    logical::{Block, WindowClause},
+    logical::{QueryBlock, WindowClause},
     plan::DistanceKey,
     state::PlannerState,
 };
 
 /// Returns the first key of `goal` if the block is `ORDER BY distance … LIMIT`, and none of its steps depends on an
 /// exact order. A window in the same order, such as a rank of the results, is allowed.
-pub(super) fn distance_key(state: &mut PlannerState, block: &Block, goal: &PathGoal) -> Option<DistanceKey> {
+pub(super) fn distance_key(state: &mut PlannerState, block: &QueryBlock, goal: &PathGoal) -> Option<DistanceKey> {
     let (expr, order) = goal.order.first()?;
     let ExprKind::Func(call) = &expr.kind else { return None };
     let ranks_results = |window: &WindowClause| {
-        common_prefix(&window_order(window), &block.sort) > 0
+        common_prefix_length(&window_order(window), &block.sort) > 0
             && window.frame.start.is_none()
             && window.frame.end.is_none()
     };
@@ -34,7 +34,7 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &Block, goal: &PathG
 }
 
 /// Makes `assignments` read the distance that the scan of a vector index has computed, instead of computing it again.
-pub(super) fn reuse(distance: Option<&DistanceKey>, mut assignments: Assignments) -> Assignments {
+pub(super) fn reuse_distance(distance: Option<&DistanceKey>, mut assignments: Assignments) -> Assignments {
     if let Some(distance) = distance {
         assignments.iter_mut().for_each(|(_, expr)| distance.reuse_in(expr));
     }

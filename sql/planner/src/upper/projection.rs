@@ -9,12 +9,12 @@ use pg::{
 
 use super::{
     leaf::call_rows,
-    stream::{Stream, row_cost},
+    stream::{OrderedPlan, row_cost},
 };
 use crate::{
     cost,
     expression::{Assignments, Columns, returns_set},
-    logical::Block,
+    logical::QueryBlock,
     plan::{ColumnId, Node, NodeKind, Project, ProjectSet, Scalar},
     state::PlannerState,
 };
@@ -25,7 +25,7 @@ const CHEAP_OPERATORS: f64 = 10.0;
 
 /// Splits the select list into the expressions computed before DISTINCT and ORDER BY, and those postponed until after
 /// them (PostgreSQL's `make_sort_input_target`).
-pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assignments) {
+pub(super) fn split_target_list(state: &PlannerState, block: &QueryBlock) -> (Assignments, Assignments) {
     let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
     // Set-returning functions run in lockstep. So if one of them is a sort key, all must be evaluated before the sort.
     let sorts_sets = block.projection.iter().any(|(column, expr)| keys.contains(column) && returns_set(expr));
@@ -43,9 +43,9 @@ pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assign
 /// Computes `assignments` for each row. Each level of nested set-returning functions gets a node, the innermost first.
 pub(super) fn project(
     state: &mut PlannerState,
-    Stream { mut node, order }: Stream,
+    OrderedPlan { mut node, order }: OrderedPlan,
     mut assignments: Assignments,
-) -> Stream {
+) -> OrderedPlan {
     while assignments.iter().any(|(_, expr)| returns_set(expr)) {
         let calls = take_innermost_sets(state, &mut assignments);
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
@@ -67,7 +67,7 @@ pub(super) fn project(
         let columns = assignments.into_iter().map(|(column, expr)| (column, Scalar::new(expr))).collect();
         node = Node::new(NodeKind::Project(Project { input: node, columns }), estimate);
     }
-    Stream { node, order }
+    OrderedPlan { node, order }
 }
 
 /// Removes the innermost set-returning calls from `assignments`, and returns them. Each call is replaced by a reference

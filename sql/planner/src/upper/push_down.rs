@@ -10,8 +10,10 @@ use pg::{collation::Collator, eval::as_column, operators::without_relabeling, tr
 
 use crate::{
     access::Condition,
-    expression::{Assignments, as_subplan, has_subplan, into_conjuncts, may_copy, node_count, returns_set, substitute},
-    logical::{Block, DerivedTable, Grouping, SetOperation, SetOperator, Usage, inner_join, take_tree},
+    expression::{
+        Assignments, as_subplan, can_inline, has_subplan, into_conjuncts, node_count, returns_set, substitute,
+    },
+    logical::{ColumnUsage, DerivedTable, Grouping, QueryBlock, SetOperation, SetOperator, inner_join, take_tree},
     plan::{ColumnId, SortKey},
     state::PlannerState,
 };
@@ -20,12 +22,12 @@ use crate::{
 /// pushed.
 pub(super) fn push_into_block(
     state: &PlannerState,
-    block: &mut Cow<Block>,
+    block: &mut Cow<QueryBlock>,
     conditions: Vec<Expr>,
 ) -> SqlResult<Vec<Expr>> {
     let (mut above, mut below) = (Vec::new(), Vec::new());
     for condition in conditions {
-        match below_targets(state, block, &condition) {
+        match push_below_targets(state, block, &condition) {
             Some(moved) if moved == condition => below.push(moved),
             Some(moved) => below.extend(into_conjuncts(pg::fold::condition(moved, None, state.request.runtime)?)),
             None => above.push(condition),
@@ -37,7 +39,7 @@ pub(super) fn push_into_block(
     let block = block.to_mut();
     if let Some(grouping) = &mut block.grouping {
         for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
-            let moved = below_groups(state, grouping, &condition);
+            let moved = push_below_grouping(state, grouping, &condition);
             // Without GROUP BY, even an empty input yields one row. So a condition that was copied to WHERE must also
             // stay in HAVING.
             if moved.is_none() || grouping.keys.is_empty() {
@@ -54,7 +56,7 @@ pub(super) fn push_into_block(
 /// Replaces the computed columns in `expr` by their definitions from `assignments`, so that `expr` can be pushed below
 /// the step that computes them. Returns `None` if a definition is volatile or set-returning, if the result is too
 /// large, or if a subquery in `expr` reads one of the columns.
-pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
+pub(super) fn inline_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
     let is_volatile = |(column, _): &(ColumnId, Expr)| {
         let mut value = state.column_expr(*column);
         substitute(&mut value, assignments);
@@ -65,7 +67,7 @@ pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments,
         return None;
     }
     substitute(&mut expr, assignments);
-    if !may_copy(&expr) && node_count(&expr) > size {
+    if !can_inline(&expr) && node_count(&expr) > size {
         return None;
     }
     let read = state.estimator.columns(&expr);
@@ -75,23 +77,25 @@ pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments,
 
 /// Returns whether `condition` can be pushed into the subquery `block` without calling volatile functions more or less
 /// often than PostgreSQL would.
-fn keeps_call_counts(state: &PlannerState, block: &Block, condition: &Expr) -> bool {
+fn keeps_call_counts(state: &PlannerState, block: &QueryBlock, condition: &Expr) -> bool {
     let is_volatile = state.estimator.is_volatile(condition);
-    if block.grouping.as_ref().is_some_and(|grouping| grouping.sets.is_some()) || has_row_subplan(state, condition) {
-        return !is_volatile && !Usage::new(&state.estimator).block(block).is_volatile;
+    if block.grouping.as_ref().is_some_and(|grouping| grouping.sets.is_some())
+        || has_correlated_subplan(state, condition)
+    {
+        return !is_volatile && !ColumnUsage::new(&state.estimator).block(block).is_volatile;
     }
     let multiplies_rows = || block.projection.iter().any(|(_, expr)| returns_set(expr));
     !is_volatile || (block.distinct.is_empty() && block.windows.is_empty() && !multiplies_rows())
 }
 
 /// Returns whether `condition` has a correlated subquery. PostgreSQL never pushes such a condition down.
-pub(super) fn has_row_subplan(state: &PlannerState, condition: &Expr) -> bool {
+pub(super) fn has_correlated_subplan(state: &PlannerState, condition: &Expr) -> bool {
     condition.find(0, &mut |part, _| as_subplan(part).filter(|_| !state.estimator.columns(part).is_empty())).is_some()
 }
 
 /// Rewrites a condition on a subquery's output so that it can go into the subquery's HAVING, or into its WHERE if it
 /// has no grouping. Returns `None` if that could change the result.
-pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
+pub(super) fn push_below_targets(state: &PlannerState, block: &QueryBlock, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let output_columns = || read.iter().filter(|column| block.output.contains(column));
     let reads_only = |keys: &[SortKey]| output_columns().all(|column| keys.iter().any(|key| key.column == *column));
@@ -100,17 +104,17 @@ pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Exp
         && keeps_call_counts(state, block, condition)
         && (!block.is_barrier || Condition::new(condition.clone(), &state.estimator).is_leakproof(&reads_row))
         && (!block.is_distinct_on || reads_only(&block.distinct))
-        && keeps_groups(condition, &block.distinct)
+        && is_constant_per_group(condition, &block.distinct)
         && block
             .windows
             .iter()
-            .all(|window| reads_only(&window.partition) && keeps_groups(condition, &window.partition));
-    let moved = below_assignments(state, &block.projection, is_safe.then(|| condition.clone())?)?;
-    below_assignments(state, &block.window_keys, moved)
+            .all(|window| reads_only(&window.partition) && is_constant_per_group(condition, &window.partition));
+    let moved = inline_assignments(state, &block.projection, is_safe.then(|| condition.clone())?)?;
+    inline_assignments(state, &block.window_keys, moved)
 }
 
 /// Rewrites a HAVING condition for WHERE; `None` if it must stay in HAVING.
-fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> Option<Expr> {
+fn push_below_grouping(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let reads_calls = grouping.calls.iter().any(|(column, _)| read.contains(column));
     // Keep an expensive subquery in HAVING: in WHERE it would run once per row instead of once per group.
@@ -118,12 +122,16 @@ fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> 
     if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
     }
-    below_assignments(state, &grouping.inputs, keeps_groups(condition, &grouping.keys).then(|| condition.clone())?)
+    inline_assignments(
+        state,
+        &grouping.inputs,
+        is_constant_per_group(condition, &grouping.keys).then(|| condition.clone())?,
+    )
 }
 
 /// Returns whether `condition` has the same result for all rows that are equal by `keys`. For a key with a
 /// nondeterministic collation, that is certain only if the condition compares it under the same collation.
-pub(super) fn keeps_groups(condition: &Expr, keys: &[SortKey]) -> bool {
+pub(super) fn is_constant_per_group(condition: &Expr, keys: &[SortKey]) -> bool {
     fn reads_bytes(expr: &Expr, key: &SortKey) -> bool {
         let is_column = |operand: &Expr| as_column(without_relabeling(operand)) == Some(key.column);
         match Collator::of_key(expr) {
@@ -136,15 +144,15 @@ pub(super) fn keeps_groups(condition: &Expr, keys: &[SortKey]) -> bool {
 }
 
 /// Returns whether a condition on the operation's result may be applied to each input instead.
-pub(super) fn passes_conditions(set: &SetOperation) -> bool {
+pub(super) fn allows_pushdown(set: &SetOperation) -> bool {
     matches!(set.kind, SetOperator::Union | SetOperator::Intersect)
 }
 
 /// Returns those output columns of a subquery for which a join condition can be pushed down into the subquery's WHERE.
 pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> Vec<ColumnId> {
-    let in_from = |block: &Block, at: usize| {
-        let expr = below_targets(state, block, &state.column_expr(block.output[at]))?;
-        block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
+    let in_from = |block: &QueryBlock, at: usize| {
+        let expr = push_below_targets(state, block, &state.column_expr(block.output[at]))?;
+        block.grouping.iter().try_fold(expr, |expr, grouping| push_below_grouping(state, grouping, &expr))
     };
     let is_pushable = |at: &usize| match derived {
         // Only plain columns qualify, not computed ones. A pushed condition could evaluate the column's expression on
@@ -152,9 +160,7 @@ pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> 
         DerivedTable::Block(block) => {
             in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some())
         }
-        DerivedTable::Set(set) => {
-            passes_conditions(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some())
-        }
+        DerivedTable::Set(set) => allows_pushdown(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some()),
         DerivedTable::Values(..) | DerivedTable::Functions(_) => false,
     };
     (0..derived.columns().len()).filter(is_pushable).map(|at| derived.columns()[at]).collect()

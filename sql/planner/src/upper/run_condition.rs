@@ -15,7 +15,7 @@ use pg::{
 
 use crate::{
     expression::returns_set,
-    logical::Block,
+    logical::QueryBlock,
     predicate::{Predicate, Test},
 };
 
@@ -23,7 +23,7 @@ use crate::{
 const ROW_NUMBER: u32 = 3100;
 
 /// Adds a LIMIT to a subquery if the outer query's `conditions` put an upper bound on its `row_number()` column.
-pub(super) fn limit_block(block: &mut Cow<Block>, conditions: &[Expr]) {
+pub(super) fn add_row_number_limit(block: &mut Cow<QueryBlock>, conditions: &[Expr]) {
     let Some(window) = block.windows.last().filter(|window| window.partition.is_empty()) else { return };
     let keeps_rows = window.order.starts_with(&block.sort)
         && block.distinct.is_empty()

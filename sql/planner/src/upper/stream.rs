@@ -1,4 +1,4 @@
-//! `Stream`, a plan with the known order of its rows, and the simple steps on it: filter, sort, DISTINCT and LIMIT.
+//! `OrderedPlan`, a plan with the known order of its rows, and the simple steps on it: filter, sort, DISTINCT and LIMIT.
 
 use pg::tree::Expr;
 
@@ -10,7 +10,7 @@ use crate::{
     state::PlannerState,
 };
 
-pub(super) struct Stream {
+pub(super) struct OrderedPlan {
     pub node: Node,
     /// The sort order of the rows. A key may name a column that a later step will compute, such as `a + 1`, if the rows
     /// are already sorted by that expression.
@@ -18,7 +18,7 @@ pub(super) struct Stream {
 }
 
 /// How many of the first keys two orders share.
-pub(super) fn common_prefix(first: &[SortKey], second: &[SortKey]) -> usize {
+pub(super) fn common_prefix_length(first: &[SortKey], second: &[SortKey]) -> usize {
     first.iter().zip(second).take_while(|(first, second)| first == second).count()
 }
 
@@ -46,9 +46,9 @@ pub(super) fn row_cost<'e>(state: &PlannerState, exprs: impl IntoIterator<Item =
     exprs.into_iter().map(|expr| state.estimator.cost(expr)).sum()
 }
 
-impl Stream {
+impl OrderedPlan {
     pub fn unordered(node: Node) -> Self {
-        Stream { node, order: Vec::new() }
+        OrderedPlan { node, order: Vec::new() }
     }
 
     /// Returns whether rows with equal `keys` are adjacent.
@@ -65,24 +65,24 @@ impl Stream {
         let estimate = cost::per_row(self.node.estimate, row_cost(state, &conditions), rows);
         let conditions = conditions.into_iter().map(Scalar::new).collect();
         let filter = Filter { input: self.node, conditions, is_one_time: false };
-        Stream { node: Node::new(NodeKind::Filter(filter), estimate), order: self.order }
+        OrderedPlan { node: Node::new(NodeKind::Filter(filter), estimate), order: self.order }
     }
 
     /// Adds a sort by `keys`, unless the rows already have that order. `top` is the row limit of a top-N sort, for
     /// costing.
     pub fn sort(self, keys: &[SortKey], top: Option<f64>) -> Self {
-        let presorted = common_prefix(&self.order, keys);
+        let presorted = common_prefix_length(&self.order, keys);
         let estimate = match presorted {
             _ if presorted == keys.len() => return self,
             0 => cost::sort(self.node.estimate, top),
             _ => cost::incremental_sort(self.node.estimate),
         };
         let sort = Sort { input: self.node, keys: keys.to_vec(), presorted };
-        Stream { node: Node::new(NodeKind::Sort(sort), estimate), order: keys.to_vec() }
+        OrderedPlan { node: Node::new(NodeKind::Sort(sort), estimate), order: keys.to_vec() }
     }
 
     pub fn distinct(mut self, state: &PlannerState, keys: &[SortKey]) -> Self {
-        if needs_sort(state, keys) && !self.is_grouped_by(keys) {
+        if has_record_key(state, keys) && !self.is_grouped_by(keys) {
             self = self.sort(keys, None);
         }
         let (is_sorted, input) = (self.is_grouped_by(keys), self.node.estimate);
@@ -90,7 +90,7 @@ impl Stream {
         let estimate = cost::per_row(input, per_row, group_count(state, keys, &self.node));
         let node =
             Node::new(NodeKind::Distinct(Distinct { input: self.node, keys: keys.to_vec(), is_sorted }), estimate);
-        Stream { node, order: if is_sorted { self.order } else { Vec::new() } }
+        OrderedPlan { node, order: if is_sorted { self.order } else { Vec::new() } }
     }
 
     /// Adds OFFSET and LIMIT. `sort` is the ORDER BY that defines WITH TIES.
@@ -105,12 +105,12 @@ impl Stream {
             cost::limit(self.node.estimate, bound_rows(&clause.offset).unwrap_or(0.0), bound_rows(&clause.count));
         let ties = if clause.with_ties { sort.to_vec() } else { Vec::new() };
         let node = Node::new(NodeKind::Limit(Limit { input: self.node, offset, count, ties }), estimate);
-        Stream { node, order: self.order }
+        OrderedPlan { node, order: self.order }
     }
 }
 
 /// Returns whether any of `keys` is an anonymous record. As in PostgreSQL, such keys are grouped by sorting instead of
 /// hashing, so that fields that cannot be compared raise an error.
-pub(super) fn needs_sort(state: &PlannerState, keys: &[SortKey]) -> bool {
+pub(super) fn has_record_key(state: &PlannerState, keys: &[SortKey]) -> bool {
     keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use catalog::error::{SqlError, SqlResult};
 use pg::{eval::as_column, tree::Expr};
 
-use super::{goal::Demand, plan_block, set_operation::plan_set, stream::common_prefix};
+use super::{goal::OrderRequirement, plan_block, set_operation::plan_set, stream::common_prefix_length};
 use crate::{
     access::{Path, PathGoal},
     expression::Columns,
@@ -31,13 +31,13 @@ impl JoinHost for PlannerState<'_> {
         });
         let order: Vec<SortKey> = keys.collect();
         let rows = goal.rows.filter(|_| !order.is_empty() || goal.order.is_empty());
-        let demand = Demand { order, can_hash: goal.can_hash, rows };
+        let demand = OrderRequirement { order, can_hash: goal.can_hash, rows };
         let stream = match &*derived {
             DerivedTable::Block(block) => plan_block(self, block, conditions.clone(), &demand)?,
             DerivedTable::Set(set) => plan_set(self, set, conditions.clone(), &demand)?,
             _ => return Err(SqlError::internal("a subquery is planned before it is simplified")),
         };
-        let path = Path { presorted: common_prefix(&stream.order, &demand.order), node: stream.node };
+        let path = Path { presorted: common_prefix_length(&stream.order, &demand.order), node: stream.node };
         self.derived_paths.push(DerivedPath { id, conditions, goal: goal.clone(), path: path.clone() });
         Ok(path)
     }

@@ -6,7 +6,7 @@ use super::{
     stack::call_stack,
 };
 use crate::{
-    program::{Block, Diagnostic, Exceptions, Handler, Raise, SourcePosition, Sql, Target},
+    program::{Block, Diagnostic, ExceptionBlock, ExceptionHandler, Raise, SourcePosition, Sql, Target},
     report::{Item, Level, Report, state},
 };
 
@@ -16,10 +16,10 @@ pub(super) struct CaughtError<E> {
     /// The error's items, with the whole call stack.
     report: Report,
     /// Where the error arose in the function that has caught it.
-    place: SourcePosition,
+    position: SourcePosition,
 }
 
-impl Handler {
+impl ExceptionHandler {
     /// Returns whether the handler catches this SQLSTATE. A condition that ends in 000 stands for its whole class.
     fn catches(&self, code: &str) -> bool {
         self.conditions.iter().any(|condition| match condition {
@@ -33,12 +33,16 @@ impl Handler {
 
 impl<H: Host> Interpreter<'_, H> {
     /// Runs the body of a block in a subtransaction, and after an error the handler that catches it.
-    pub(super) fn with_handlers(&mut self, block: &Block, exceptions: &Exceptions) -> Result<ControlFlow, H::Error> {
-        self.go(block.line, "during statement block entry");
+    pub(super) fn run_with_handlers(
+        &mut self,
+        block: &Block,
+        exceptions: &ExceptionBlock,
+    ) -> Result<ControlFlow, H::Error> {
+        self.set_position(block.line, "during statement block entry");
         let handle = self.host.begin_subtransaction()?;
-        let error = match self.statements(&block.body) {
+        let error = match self.run_statements(&block.body) {
             Ok(flow) => {
-                self.go(block.line, "during statement block exit");
+                self.set_position(block.line, "during statement block exit");
                 let ended = self.host.end_subtransaction(handle, true);
                 self.is_broken |= ended.is_err();
                 return ended.map(|()| flow);
@@ -56,19 +60,20 @@ impl<H: Host> Interpreter<'_, H> {
         let stack = report.get(Item::Stack).map_or_else(call_stack, |inner| format!("{inner}\n{}", call_stack()));
         self.host.set(exceptions.state, Constant::Text(code));
         self.host.set(exceptions.message, Constant::Text(message));
-        let outer = self.caught.replace(CaughtError { error, report: report.with(Item::Stack, stack), place });
-        let flow = self.statements(&handler.body);
-        self.caught = outer;
+        let outer =
+            self.caught_error.replace(CaughtError { error, report: report.with(Item::Stack, stack), position: place });
+        let flow = self.run_statements(&handler.body);
+        self.caught_error = outer;
         flow
     }
 
     pub(super) fn raise(&mut self, raise: &Raise) -> Result<(), H::Error> {
         if raise.condition.is_none() && raise.format.is_empty() && raise.options.is_empty() {
-            let Some(caught) = &self.caught else {
+            let Some(caught) = &self.caught_error else {
                 let message = "RAISE without parameters cannot be used outside an exception handler";
                 return Err(Self::error(state::NO_ACTIVE_HANDLER, message));
             };
-            self.activation.place.set(caught.place);
+            self.activation.place.set(caught.position);
             return Err(caught.error.clone());
         }
         let report = self.raised_report(raise)?;
@@ -87,14 +92,14 @@ impl<H: Host> Interpreter<'_, H> {
         if let Some((first, rest)) = raise.format.split_first() {
             let mut message = first.clone();
             for (argument, part) in raise.arguments.iter().zip(rest) {
-                message.push_str(self.text(argument)?.as_deref().unwrap_or("<NULL>"));
+                message.push_str(self.eval_text(argument)?.as_deref().unwrap_or("<NULL>"));
                 message.push_str(part);
             }
             report = report.with(Item::Message, message);
         }
         for (keyword, item, expression) in &raise.options {
             let is_null = || Self::error(state::NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null");
-            let mut text = self.text(expression)?.ok_or_else(is_null)?;
+            let mut text = self.eval_text(expression)?.ok_or_else(is_null)?;
             if report.get(*item).is_some() {
                 let message = format!("RAISE option already specified: {}", keyword.to_uppercase());
                 return Err(Self::error(state::SYNTAX_ERROR, message));
@@ -124,12 +129,12 @@ impl<H: Host> Interpreter<'_, H> {
         if !self.host.checks_assertions() || self.host.is_true(condition)? {
             return Ok(());
         }
-        let message = message.map_or(Ok(None), |message| self.text(message))?;
+        let message = message.map_or(Ok(None), |message| self.eval_text(message))?;
         Err(Self::error(state::ASSERT_FAILURE, message.as_deref().unwrap_or("assertion failed")))
     }
 
-    pub(super) fn diagnostics(&mut self, is_stacked: bool, items: &[(Target, Diagnostic)]) -> Result<(), H::Error> {
-        if is_stacked && self.caught.is_none() {
+    pub(super) fn get_diagnostics(&mut self, is_stacked: bool, items: &[(Target, Diagnostic)]) -> Result<(), H::Error> {
+        if is_stacked && self.caught_error.is_none() {
             let message = "GET STACKED DIAGNOSTICS cannot be used outside an exception handler";
             return Err(Self::error(state::NO_ACTIVE_HANDLER, message));
         }
@@ -137,9 +142,9 @@ impl<H: Host> Interpreter<'_, H> {
             let value = match *diagnostic {
                 Diagnostic::RowCount => Constant::BigInteger(self.row_count.cast_signed()),
                 Diagnostic::CallStack => Constant::Text(call_stack()),
-                Diagnostic::Stacked(item) => {
-                    Constant::Text(self.caught.as_ref().and_then(|caught| caught.report.get(item)).unwrap_or("").into())
-                }
+                Diagnostic::Stacked(item) => Constant::Text(
+                    self.caught_error.as_ref().and_then(|caught| caught.report.get(item)).unwrap_or("").into(),
+                ),
             };
             self.host.assign(target, H::constant(value))?;
         }

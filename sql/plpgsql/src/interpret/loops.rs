@@ -10,23 +10,23 @@ use crate::{
 };
 
 impl<H: Host> Interpreter<'_, H> {
-    pub(super) fn repeat(&mut self, repeated: &Loop, place: SourcePosition) -> Result<ControlFlow, H::Error> {
+    pub(super) fn run_loop(&mut self, repeated: &Loop, place: SourcePosition) -> Result<ControlFlow, H::Error> {
         let (flow, has_run) = match &repeated.head {
             LoopHead::Endless => return Ok(self.iterate(repeated, place, |_| Ok(true))?.0),
             LoopHead::While(condition) => {
                 return Ok(self.iterate(repeated, place, |this| this.host.is_true(condition))?.0);
             }
-            LoopHead::Integers(range) => self.over_integers(repeated, place, range)?,
+            LoopHead::Integers(range) => self.loop_over_integers(repeated, place, range)?,
             LoopHead::Rows(destination, query) => {
-                let command = self.command(query)?;
+                let command = self.eval_command(query)?;
                 let rows = self.host.open_rows(&command)?;
-                self.over_rows(repeated, place, rows, destination)?
+                self.loop_over_rows(repeated, place, rows, destination)?
             }
             LoopHead::Cursor { record, cursor, arguments } => {
                 let was_unnamed = self.host.text(&self.host.read(*cursor))?.is_none();
-                let name = self.open_bound(*cursor, arguments)?;
+                let name = self.open_bound_cursor(*cursor, arguments)?;
                 let rows = self.host.cursor_rows(&name)?;
-                let outcome = self.over_rows(repeated, place, rows, &Destination::Row(*record))?;
+                let outcome = self.loop_over_rows(repeated, place, rows, &Destination::Row(*record))?;
                 if was_unnamed {
                     self.host.set(*cursor, Constant::Null);
                 }
@@ -54,12 +54,12 @@ impl<H: Host> Interpreter<'_, H> {
     ) -> Result<(ControlFlow, bool), H::Error> {
         let mut has_run = false;
         loop {
-            self.step(place)?;
+            self.begin_step(place)?;
             if !advance(self)? {
                 return Ok((ControlFlow::Next, has_run));
             }
             has_run = true;
-            match self.statements(&repeated.body)? {
+            match self.run_statements(&repeated.body)? {
                 ControlFlow::Next => {}
                 ControlFlow::Continue(label) if label == repeated.label => {}
                 ControlFlow::Exit(label) if label == repeated.label => return Ok((ControlFlow::Next, true)),
@@ -68,16 +68,16 @@ impl<H: Host> Interpreter<'_, H> {
         }
     }
 
-    fn over_integers(
+    fn loop_over_integers(
         &mut self,
         repeated: &Loop,
         place: SourcePosition,
         range: &IntegerRange,
     ) -> Result<(ControlFlow, bool), H::Error> {
-        let mut next = Some(self.integer(&range.first, "lower bound of FOR loop cannot be null")?);
-        let last = self.integer(&range.last, "upper bound of FOR loop cannot be null")?;
+        let mut next = Some(self.eval_integer(&range.first, "lower bound of FOR loop cannot be null")?);
+        let last = self.eval_integer(&range.last, "upper bound of FOR loop cannot be null")?;
         let step =
-            range.step.as_ref().map_or(Ok(1), |step| self.integer(step, "BY value of FOR loop cannot be null"))?;
+            range.step.as_ref().map_or(Ok(1), |step| self.eval_integer(step, "BY value of FOR loop cannot be null"))?;
         if step <= 0 {
             return Err(Self::error(state::INVALID_PARAMETER_VALUE, "BY value of FOR loop must be greater than zero"));
         }
@@ -90,7 +90,7 @@ impl<H: Host> Interpreter<'_, H> {
         })
     }
 
-    fn over_rows(
+    fn loop_over_rows(
         &mut self,
         repeated: &Loop,
         place: SourcePosition,

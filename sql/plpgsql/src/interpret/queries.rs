@@ -12,39 +12,39 @@ use crate::{
 
 impl<H: Host> Interpreter<'_, H> {
     /// Evaluates the text and the parameters of an EXECUTE.
-    pub(super) fn command<'q>(&mut self, query: &'q Query) -> Result<Command<'q, H::Value>, H::Error> {
+    pub(super) fn eval_command<'q>(&mut self, query: &'q Query) -> Result<Command<'q, H::Value>, H::Error> {
         match query {
             Query::Static(sql) => Ok(Command::Static(sql)),
             Query::Dynamic { text, using } => {
                 let is_null = || Self::error(state::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
-                let text = self.text(text)?.ok_or_else(is_null)?;
+                let text = self.eval_text(text)?.ok_or_else(is_null)?;
                 let values = using.iter().map(|value| self.host.evaluate(value)).collect::<Result<_, _>>()?;
                 Ok(Command::Dynamic(text.into(), values))
             }
         }
     }
 
-    fn note_count(&mut self, count: u64) {
+    fn set_row_count(&mut self, count: u64) {
         self.row_count = count;
         self.set_found(count > 0);
     }
 
     pub(super) fn perform(&mut self, query: &Sql) -> Result<(), H::Error> {
         let count = self.host.execute(&Command::Static(query), None)?.count;
-        self.note_count(count);
+        self.set_row_count(count);
         Ok(())
     }
 
     pub(super) fn return_query(&mut self, query: &Query) -> Result<(), H::Error> {
-        let command = self.command(query)?;
+        let command = self.eval_command(query)?;
         let count = self.host.return_query(&command)?;
-        self.note_count(count);
+        self.set_row_count(count);
         Ok(())
     }
 
     /// Runs an SQL statement or EXECUTE. Only the former stops early for INTO and sets FOUND.
     pub(super) fn execute(&mut self, query: &Query, into: Option<&IntoClause>) -> Result<(), H::Error> {
-        let (command, is_static) = (self.command(query)?, matches!(query, Query::Static(_)));
+        let (command, is_static) = (self.eval_command(query)?, matches!(query, Query::Static(_)));
         let check = into.filter(|_| is_static).and_then(|_| self.host.extra_check("too_many_rows"));
         let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict || check.is_some()));
         let Outcome { kind, count, first } = self.host.execute(&command, limit)?;
@@ -95,7 +95,7 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     /// Returns the name under which a variable's cursor is to be opened; `None` if one must be generated.
-    fn unused_name(&self, cursor: VariableId) -> Result<Option<String>, H::Error> {
+    fn new_cursor_name(&self, cursor: VariableId) -> Result<Option<String>, H::Error> {
         match self.host.text(&self.host.read(cursor))? {
             Some(name) if self.host.has_cursor(&name) => {
                 Err(Self::error(state::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")))
@@ -106,19 +106,19 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     pub(super) fn open(&mut self, cursor: VariableId, scroll: Option<bool>, query: &Query) -> Result<(), H::Error> {
-        let (name, command) = (self.unused_name(cursor)?, self.command(query)?);
+        let (name, command) = (self.new_cursor_name(cursor)?, self.eval_command(query)?);
         let name = self.host.open_cursor(name, &command, scroll)?;
         self.host.set(cursor, Constant::Text(name));
         Ok(())
     }
 
     /// Opens a cursor that was declared with its query. Returns the cursor's name.
-    pub(super) fn open_bound(&mut self, cursor: VariableId, arguments: &[Sql]) -> Result<String, H::Error> {
-        let (program, name) = (self.program, self.unused_name(cursor)?);
+    pub(super) fn open_bound_cursor(&mut self, cursor: VariableId, arguments: &[Sql]) -> Result<String, H::Error> {
+        let (program, name) = (self.program, self.new_cursor_name(cursor)?);
         let unbound = || Self::error(state::SYNTAX_ERROR, "the cursor has no query");
         let bound = program.variables[cursor].cursor.as_ref().ok_or_else(unbound)?;
         for (parameter, argument) in bound.parameters.iter().zip(arguments) {
-            self.host.assign_expression(&Target::whole(*parameter), argument)?;
+            self.host.assign_expression(&Target::whole_variable(*parameter), argument)?;
         }
         let name = self.host.open_cursor(name, &Command::Static(&bound.query), bound.scroll)?;
         self.host.set(cursor, Constant::Text(name.clone()));
@@ -128,11 +128,13 @@ impl<H: Host> Interpreter<'_, H> {
     pub(super) fn fetch(&mut self, fetch: &Fetch) -> Result<(), H::Error> {
         let name = self.cursor_name(fetch.cursor)?;
         let distance = match &fetch.expression {
-            Some(expression) => i64::from(self.integer(expression, "relative or absolute cursor position is null")?),
+            Some(expression) => {
+                i64::from(self.eval_integer(expression, "relative or absolute cursor position is null")?)
+            }
             None => fetch.count,
         };
         let count = self.host.fetch(&name, (fetch.direction, distance), fetch.into.as_ref())?;
-        self.note_count(count);
+        self.set_row_count(count);
         Ok(())
     }
 }

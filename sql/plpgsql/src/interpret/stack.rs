@@ -11,22 +11,22 @@ use std::{
 use crate::program::{SourcePosition, SqlMode};
 
 thread_local! {
-    static STACK: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
+    static STACK: RefCell<Vec<ContextFrame>> = const { RefCell::new(Vec::new()) };
 }
 
-enum Entry {
-    Function(Rc<Activation>),
+enum ContextFrame {
+    Function(Rc<ActiveCall>),
     Sql(SqlMode, Rc<str>),
 }
 
 /// One running call of a function.
-pub(super) struct Activation {
+pub(super) struct ActiveCall {
     /// The function's name with the types of its arguments.
     pub name: Rc<str>,
     pub place: Cell<SourcePosition>,
 }
 
-impl Activation {
+impl ActiveCall {
     /// Returns the call's line in the CONTEXT of an error.
     pub fn describe(&self) -> String {
         let (SourcePosition { line, activity }, name) = (self.place.get(), &self.name);
@@ -44,14 +44,14 @@ pub struct StackEntry(PhantomData<*const ()>);
 impl StackEntry {
     /// Records that the innermost function runs an SQL text.
     pub fn sql(mode: SqlMode, text: &Rc<str>) -> Self {
-        StackEntry::push(Entry::Sql(mode, Rc::clone(text)))
+        StackEntry::push(ContextFrame::Sql(mode, Rc::clone(text)))
     }
 
-    pub(super) fn function(activation: &Rc<Activation>) -> Self {
-        StackEntry::push(Entry::Function(Rc::clone(activation)))
+    pub(super) fn push_function(activation: &Rc<ActiveCall>) -> Self {
+        StackEntry::push(ContextFrame::Function(Rc::clone(activation)))
     }
 
-    fn push(entry: Entry) -> Self {
+    fn push(entry: ContextFrame) -> Self {
         STACK.with_borrow_mut(|stack| stack.push(entry));
         StackEntry(PhantomData)
     }
@@ -65,9 +65,9 @@ impl Drop for StackEntry {
 
 /// Returns the call stack of this thread, with the innermost entry on the first line.
 pub fn call_stack() -> String {
-    let describe = |entry: &Entry| match entry {
-        Entry::Function(activation) => activation.describe(),
-        Entry::Sql(mode, text) => mode.describe(text),
+    let describe = |entry: &ContextFrame| match entry {
+        ContextFrame::Function(activation) => activation.describe(),
+        ContextFrame::Sql(mode, text) => mode.describe(text),
     };
     STACK.with_borrow(|stack| Vec::from_iter(stack.iter().rev().map(describe)).join("\n"))
 }

@@ -47,10 +47,10 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of EXIT or CONTINUE, and finds the block or the loop that it refers to.
-    pub(super) fn exit(&mut self, continues: bool) -> Result<StatementKind> {
-        let at = self.at;
+    pub(super) fn exit_statement(&mut self, continues: bool) -> Result<StatementKind> {
+        let at = self.position;
         let name = if self.is_name(at) { Some(self.name()?) } else { None };
-        let found = self.program.visible(self.scope).find(|(_, entry)| match name {
+        let found = self.program.visible_names(self.scope).find(|(_, entry)| match name {
             Some(name) => entry.text == name && !matches!(entry.meaning, NameTarget::Variable(_)),
             None => entry.meaning == NameTarget::Loop,
         });
@@ -75,8 +75,8 @@ impl Parser<'_> {
     }
 
     /// Parses a loop of any kind.
-    pub(super) fn repetition(&mut self, label: &str) -> Result<Loop> {
-        let label = self.enter(label, NameTarget::Loop);
+    pub(super) fn loop_statement(&mut self, label: &str) -> Result<Loop> {
+        let label = self.enter_scope(label, NameTarget::Loop);
         let head = if self.eat("while") {
             LoopHead::While(self.expression(&["loop"])?)
         } else if self.eat("for") {
@@ -97,12 +97,12 @@ impl Parser<'_> {
     /// Parses what stands between FOR and LOOP. The tokens behind IN decide whether the names before it declare a
     /// variable or refer to some.
     fn for_head(&mut self) -> Result<LoopHead> {
-        let first = self.at;
+        let first = self.position;
         self.name()?;
         while self.eat(",") || self.eat(".") {
             self.name()?;
         }
-        let (name, is_single) = (self.token(first).text.as_str(), self.at == first + 1);
+        let (name, is_single) = (self.token(first).text.as_str(), self.position == first + 1);
         self.expect("in")?;
         let only_one = |parser: &Self, kind: &str| {
             let message = format!("{kind} FOR loop must have only one target variable");
@@ -112,19 +112,19 @@ impl Parser<'_> {
             let query = self.query("loop")?;
             return Ok(LoopHead::Rows(self.loop_destination(first)?, query));
         }
-        if let Some((cursor, behind)) = self.variable_at(self.at)
+        if let Some((cursor, behind)) = self.variable_at(self.position)
             && self.program.variables[cursor].data_type == Type::CURSOR
         {
             only_one(self, "cursor")?;
             if self.program.variables[cursor].cursor.is_none() {
                 let message = "cursor FOR loop must use a bound cursor variable";
-                return Err(self.error_at(self.at, state::SYNTAX_ERROR, message));
+                return Err(self.error_at(self.position, state::SYNTAX_ERROR, message));
             }
-            self.at = behind;
+            self.position = behind;
             let arguments = self.cursor_arguments(cursor)?;
             return Ok(LoopHead::Cursor { record: self.declare(name, Type::RECORD), cursor, arguments });
         }
-        let (reverse, is_reverse) = (self.at, self.eat("reverse"));
+        let (reverse, is_reverse) = (self.position, self.eat("reverse"));
         let tokens = self.tokens_until(&["..", "loop"], SqlMode::Statement)?;
         if self.eat("..") {
             let (low, last) = (self.sql_of(tokens, SqlMode::Expression)?, self.expression(&["by", "loop"])?);
@@ -146,21 +146,21 @@ impl Parser<'_> {
             let message = "loop variable of loop over rows must be a record variable or list of scalar variables";
             return Err(self.error_at(first, state::SYNTAX_ERROR, message));
         }
-        let behind = std::mem::replace(&mut self.at, first);
+        let behind = std::mem::replace(&mut self.position, first);
         let destination = self.destination()?;
-        self.at = behind;
+        self.position = behind;
         Ok(destination)
     }
 
     fn foreach_head(&mut self) -> Result<LoopHead> {
-        if matches!(self.keyword(self.at + 1), "in" | "slice") && self.variable_at(self.at).is_none() {
+        if matches!(self.keyword(self.position + 1), "in" | "slice") && self.variable_at(self.position).is_none() {
             let message = "loop variable of FOREACH must be a known variable or list of variables";
-            return Err(Report::new(state::SYNTAX_ERROR, message).at(self.token(self.at).span.start));
+            return Err(Report::new(state::SYNTAX_ERROR, message).at(self.token(self.position).span.start));
         }
         let (into, mut slice) = (self.destination()?, 0);
         if self.eat("slice") {
             slice = self.peek().parse::<usize>().map_err(|_| self.syntax_error())?;
-            self.at += 1;
+            self.position += 1;
         }
         self.expect("in")?;
         self.expect("array")?;

@@ -11,27 +11,27 @@ const BEFORE_CURSOR: [&str; 2] = ["from", "in"];
 
 impl Parser<'_> {
     pub(super) fn cursor_variable(&mut self) -> Result<VariableId> {
-        let (id, behind) = self.variable_at(self.at).ok_or_else(|| self.not_a_variable())?;
+        let (id, behind) = self.variable_at(self.position).ok_or_else(|| self.not_a_variable_error())?;
         let variable = &self.program.variables[id];
         let message = if variable.data_type.is_row() || self.keyword(behind) == "[" {
             "cursor variable must be a simple variable".to_owned()
         } else if variable.data_type != Type::CURSOR {
             format!("variable \"{}\" must be of type cursor or refcursor", variable.name)
         } else {
-            self.at = behind;
+            self.position = behind;
             return Ok(id);
         };
-        Err(self.error_at(self.at, state::DATATYPE_MISMATCH, message))
+        Err(self.error_at(self.position, state::DATATYPE_MISMATCH, message))
     }
 
-    pub(super) fn open(&mut self) -> Result<StatementKind> {
+    pub(super) fn open_statement(&mut self) -> Result<StatementKind> {
         let cursor = self.cursor_variable()?;
         if self.program.variables[cursor].cursor.is_some() {
             return Ok(StatementKind::OpenBound { cursor, arguments: self.cursor_arguments(cursor)? });
         }
         let scroll = self.scroll_option()?;
         if !self.eat("for") {
-            return Err(self.error_near(self.at, "syntax error, expected \"FOR\""));
+            return Err(self.error_near(self.position, "syntax error, expected \"FOR\""));
         }
         Ok(StatementKind::Open { cursor, scroll, query: self.query(";")? })
     }
@@ -44,18 +44,18 @@ impl Parser<'_> {
         let cursor = format!("cursor \"{}\"", variables[cursor].name);
         let refuse = |parser: &Self, at: usize, message: String| parser.error_at(at, state::SYNTAX_ERROR, message);
         match (names.is_empty(), self.eat("(")) {
-            (true, true) => return Err(refuse(self, self.at - 1, format!("{cursor} has no arguments"))),
-            (false, false) => return Err(refuse(self, self.at, format!("{cursor} has arguments"))),
+            (true, true) => return Err(refuse(self, self.position - 1, format!("{cursor} has no arguments"))),
+            (false, false) => return Err(refuse(self, self.position, format!("{cursor} has arguments"))),
             _ => {}
         }
         let mut arguments: Vec<Option<Sql>> = vec![None; names.len()];
         for number in 0..names.len() {
-            let (start, mut position) = (self.at, number);
+            let (start, mut position) = (self.position, number);
             if self.is_name(start) && self.keyword(start + 1) == ":=" {
                 let name = self.name()?;
                 let unknown = || refuse(self, start, format!("{cursor} has no argument named \"{name}\""));
                 position = names.iter().position(|candidate| candidate == name).ok_or_else(unknown)?;
-                self.at += 1;
+                self.position += 1;
             }
             if arguments[position].is_some() {
                 let message =
@@ -64,22 +64,22 @@ impl Parser<'_> {
             }
             arguments[position] = Some(self.expression(&[",", ")"])?);
             match (number + 1 == names.len(), self.peek()) {
-                (false, ")") => return Err(refuse(self, self.at, format!("not enough arguments for {cursor}"))),
-                (true, ",") => return Err(refuse(self, self.at, format!("too many arguments for {cursor}"))),
-                _ => self.at += 1,
+                (false, ")") => return Err(refuse(self, self.position, format!("not enough arguments for {cursor}"))),
+                (true, ",") => return Err(refuse(self, self.position, format!("too many arguments for {cursor}"))),
+                _ => self.position += 1,
             }
         }
         Ok(arguments.into_iter().flatten().collect())
     }
 
     /// Parses the rest of FETCH or MOVE.
-    pub(super) fn fetch(&mut self, is_move: bool) -> Result<StatementKind> {
-        let start = self.at - 1;
+    pub(super) fn fetch_statement(&mut self, is_move: bool) -> Result<StatementKind> {
+        let start = self.position - 1;
         let (direction, count, expression) = self.direction()?;
-        if self.at > start + 1 && !BEFORE_CURSOR.contains(&self.peek()) {
-            return Err(self.error_near(self.at, "expected FROM or IN"));
+        if self.position > start + 1 && !BEFORE_CURSOR.contains(&self.peek()) {
+            return Err(self.error_near(self.position, "expected FROM or IN"));
         }
-        self.at += usize::from(BEFORE_CURSOR.contains(&self.peek()));
+        self.position += usize::from(BEFORE_CURSOR.contains(&self.peek()));
         let cursor = self.cursor_variable()?;
         let into = if is_move { None } else { Some(self.expect("into").and_then(|()| self.destination())?) };
         let is_counted = matches!(direction, Direction::Forward | Direction::Backward);
@@ -103,12 +103,12 @@ impl Parser<'_> {
             "relative" => (Direction::Relative, None),
             "forward" => (Direction::Forward, None),
             "backward" => (Direction::Backward, None),
-            _ if BEFORE_CURSOR.contains(&keyword) || self.variable_at(self.at).is_some() => {
+            _ if BEFORE_CURSOR.contains(&keyword) || self.variable_at(self.position).is_some() => {
                 return Ok((Direction::Forward, 1, None));
             }
             _ => return Ok((Direction::Forward, 1, Some(self.expression(&BEFORE_CURSOR)?))),
         };
-        self.at += 1;
+        self.position += 1;
         let may_omit = matches!(keyword, "forward" | "backward");
         Ok(match count {
             Some(count) => (direction, count, None),

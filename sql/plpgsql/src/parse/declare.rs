@@ -2,7 +2,7 @@
 
 use super::{Parser, Result, TokenKind, TypeName};
 use crate::{
-    program::{Block, BoundCursor, Exceptions, Handler, Label, NameTarget, Type, VariableId},
+    program::{Block, BoundCursor, ExceptionBlock, ExceptionHandler, Label, NameTarget, Type, VariableId},
     report::state,
 };
 
@@ -21,8 +21,8 @@ impl<'a> Parser<'a> {
 
     /// Parses the label that may follow END or END LOOP, and ends the scope.
     pub(super) fn end_label(&mut self, label: Label) -> Result<()> {
-        self.leave(label);
-        if !self.is_name(self.at) {
+        self.leave_scope(label);
+        if !self.is_name(self.position) {
             return Ok(());
         }
         let end_label = self.name()?;
@@ -31,26 +31,26 @@ impl<'a> Parser<'a> {
             "" => format!("end label \"{end_label}\" specified for unlabeled block"),
             block_label => format!("end label \"{end_label}\" differs from block's label \"{block_label}\""),
         };
-        Err(self.error_at(self.at - 1, state::SYNTAX_ERROR, message))
+        Err(self.error_at(self.position - 1, state::SYNTAX_ERROR, message))
     }
 
     pub(super) fn block(&mut self, label: &str) -> Result<Block> {
-        let (label, mut variables) = (self.enter(label, NameTarget::Block), Vec::new());
+        let (label, mut variables) = (self.enter_scope(label, NameTarget::Block), Vec::new());
         let has_declarations = self.eat("declare");
         while has_declarations && self.peek() != "begin" {
             if self.peek() == "<<" {
                 let message = "block label must be placed before DECLARE, not after";
-                return Err(self.error_at(self.at, state::SYNTAX_ERROR, message));
+                return Err(self.error_at(self.position, state::SYNTAX_ERROR, message));
             }
             if !self.eat("declare") {
                 variables.extend(self.declaration()?);
                 self.expect(";")?;
             }
         }
-        let line = self.line_of(self.at);
+        let line = self.line_of(self.position);
         self.expect("begin")?;
         let body = self.statements()?;
-        let exceptions = if self.eat("exception") { Some(self.exceptions()?) } else { None };
+        let exceptions = if self.eat("exception") { Some(self.exception_section()?) } else { None };
         self.expect("end")?;
         self.end_label(label)?;
         Ok(Block { label, line, variables, body, exceptions })
@@ -59,27 +59,27 @@ impl<'a> Parser<'a> {
     fn new_name(&mut self) -> Result<&'a str> {
         let name = self.name()?;
         if self.is_declared_here(name) {
-            return Err(self.error_near(self.at - 1, "duplicate declaration"));
+            return Err(self.error_near(self.position - 1, "duplicate declaration"));
         }
         if self.program.lookup(self.scope, &[name]).is_some() {
             let message = format!("variable \"{name}\" shadows a previously defined variable");
-            self.program.shadowing.push(self.error_at(self.at - 1, state::DUPLICATE_ALIAS, message));
+            self.program.shadowing.push(self.error_at(self.position - 1, state::DUPLICATE_ALIAS, message));
         }
         Ok(name)
     }
 
     /// Parses one declaration without its semicolon. Returns `None` for an alias.
     fn declaration(&mut self) -> Result<Option<VariableId>> {
-        let (line, name) = (self.line_of(self.at), self.new_name()?);
+        let (line, name) = (self.line_of(self.position), self.new_name()?);
         if self.eat("alias") {
             self.expect("for")?;
-            let parts = self.dotted_name(self.at);
+            let parts = self.dotted_name(self.position);
             let Some((id, _)) = self.program.lookup(self.scope, &parts) else {
                 let message = format!("variable \"{}\" does not exist", parts.join("."));
-                let error = self.error_at(self.at, state::UNDEFINED_OBJECT, message);
+                let error = self.error_at(self.position, state::UNDEFINED_OBJECT, message);
                 return Err(if parts.is_empty() { self.syntax_error() } else { error });
             };
-            self.at += 2 * parts.len() - 1;
+            self.position += 2 * parts.len() - 1;
             self.add_name(name, NameTarget::Variable(id));
             return Ok(None);
         }
@@ -93,12 +93,12 @@ impl<'a> Parser<'a> {
         let is_constant = self.eat("constant");
         let mut data_type = self.data_type(name)?;
         if self.eat("collate") {
-            let (keyword, parts) = (self.token(self.at - 1), self.dotted_name(self.at));
-            self.at += (2 * parts.len()).checked_sub(1).ok_or_else(|| self.syntax_error())?;
+            let (keyword, parts) = (self.token(self.position - 1), self.dotted_name(self.position));
+            self.position += (2 * parts.len()).checked_sub(1).ok_or_else(|| self.syntax_error())?;
             data_type.collation =
                 self.resolver.collation(&parts, data_type).map_err(|error| error.at(keyword.span.start))?;
         }
-        let (constraint, is_not_null) = (self.at, self.eat("not"));
+        let (constraint, is_not_null) = (self.position, self.eat("not"));
         if is_not_null {
             self.expect("null")?;
         }
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
     fn cursor_declaration(&mut self, name: &str) -> Result<VariableId> {
         let scroll = self.scroll_option()?;
         self.expect("cursor")?;
-        let (label, mut parameters) = (self.enter(name, NameTarget::Block), Vec::new());
+        let (label, mut parameters) = (self.enter_scope(name, NameTarget::Block), Vec::new());
         while self.eat(if parameters.is_empty() { "(" } else { "," }) {
             let parameter = self.new_name()?;
             let data_type = self.data_type(parameter)?;
@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
             self.expect("for")?;
         }
         let query = self.sql_statement(";")?;
-        self.leave(label);
+        self.leave_scope(label);
         let id = self.declare(name, Type::CURSOR);
         self.program.variables[id].cursor = Some(BoundCursor { query, parameters, scroll });
         Ok(id)
@@ -147,51 +147,51 @@ impl<'a> Parser<'a> {
 
     /// Parses the type of the variable `name`.
     fn data_type(&mut self, name: &str) -> Result<Type> {
-        let data_type = match self.copied_type()? {
+        let data_type = match self.percent_type()? {
             Some(data_type) => data_type,
-            None => self.written_type()?,
+            None => self.explicit_type()?,
         };
         self.resolver.check_variable(name, data_type).map(|()| data_type)
     }
 
     /// Parses `name%TYPE` or `name%ROWTYPE`, if that is next and the name is known.
-    fn copied_type(&mut self) -> Result<Option<Type>> {
-        let parts = self.dotted_name(self.at);
-        let word = self.at + 2 * parts.len();
+    fn percent_type(&mut self) -> Result<Option<Type>> {
+        let parts = self.dotted_name(self.position);
+        let word = self.position + 2 * parts.len();
         if parts.is_empty() || self.keyword(word - 1) != "%" {
             return Ok(None);
         }
         let names = Vec::from_iter(parts.iter().map(|part| (*part).to_owned()));
-        let found = match (self.keyword(word), self.variable_at(self.at)) {
+        let found = match (self.keyword(word), self.variable_at(self.position)) {
             ("type", Some((id, _))) => Some(self.program.variables[id].data_type),
             ("type", None) => self.resolver.data_type(&TypeName::Column(names))?,
             ("rowtype", _) => {
-                self.at = word;
+                self.position = word;
                 self.resolver.data_type(&TypeName::Row(names))?
             }
             _ => None,
         };
         if found.is_some() {
-            self.at = word + 1;
+            self.position = word + 1;
         }
         Ok(found)
     }
 
-    fn written_type(&mut self) -> Result<Type> {
-        let (start, mut depth) = (self.at, 0_usize);
+    fn explicit_type(&mut self) -> Result<Type> {
+        let (start, mut depth) = (self.position, 0_usize);
         while !BEHIND_TYPE.contains(&self.peek()) && (depth > 0 || !matches!(self.peek(), "," | ")")) {
             match self.peek() {
-                _ if self.is_end() => return Err(self.error_near(self.at, "incomplete data type declaration")),
+                _ if self.is_end() => return Err(self.error_near(self.position, "incomplete data type declaration")),
                 "(" => depth += 1,
                 ")" => depth -= 1,
                 _ => {}
             }
-            self.at += 1;
+            self.position += 1;
         }
-        if self.at == start {
-            return Err(self.error_near(self.at, "missing data type declaration"));
+        if self.position == start {
+            return Err(self.error_near(self.position, "missing data type declaration"));
         }
-        let (text, offset) = (self.text(start..self.at), self.token(start).span.start);
+        let (text, offset) = (self.text(start..self.position), self.token(start).span.start);
         match self.resolver.data_type(&TypeName::Written(text.to_owned())) {
             Ok(found) => found.ok_or_else(|| self.error_near(start, "syntax error")),
             Err(error) => {
@@ -201,7 +201,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn exceptions(&mut self) -> Result<Exceptions> {
+    fn exception_section(&mut self) -> Result<ExceptionBlock> {
         let [state, message] = ["sqlstate", "sqlerrm"].map(|name| {
             let id = self.declare(name, Type::TEXT);
             self.program.variables[id].is_constant = true;
@@ -210,17 +210,17 @@ impl<'a> Parser<'a> {
         let mut handlers = Vec::new();
         while handlers.is_empty() || self.peek() == "when" {
             self.expect("when")?;
-            let mut conditions = self.condition()?;
+            let mut conditions = self.exception_condition()?;
             while self.eat("or") {
-                conditions.extend(self.condition()?);
+                conditions.extend(self.exception_condition()?);
             }
             self.expect("then")?;
-            handlers.push(Handler { conditions, body: self.statements()? });
+            handlers.push(ExceptionHandler { conditions, body: self.statements()? });
         }
-        Ok(Exceptions { state, message, handlers })
+        Ok(ExceptionBlock { state, message, handlers })
     }
 
-    fn condition(&mut self) -> Result<Vec<Option<String>>> {
+    fn exception_condition(&mut self) -> Result<Vec<Option<String>>> {
         Ok(match self.name()? {
             "others" => vec![None],
             "sqlstate" => vec![Some(self.sqlstate()?)],
@@ -230,14 +230,14 @@ impl<'a> Parser<'a> {
 
     /// Parses the string behind the keyword SQLSTATE.
     pub(super) fn sqlstate(&mut self) -> Result<String> {
-        let token = self.token(self.at);
+        let token = self.token(self.position);
         if token.kind != TokenKind::String {
             return Err(self.syntax_error());
         }
         if !state::is_valid(&token.text) {
-            return Err(self.error_near(self.at, "invalid SQLSTATE code"));
+            return Err(self.error_near(self.position, "invalid SQLSTATE code"));
         }
-        self.at += 1;
+        self.position += 1;
         Ok(token.text.clone())
     }
 }

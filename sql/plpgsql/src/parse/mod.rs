@@ -14,7 +14,9 @@ mod tests;
 use std::ops::Range;
 
 use crate::{
-    program::{Label, Name, NameTarget, Options, Program, Scope, Sql, Type, Variable, VariableConflict, VariableId},
+    program::{
+        Label, NameTarget, NamespaceItem, Options, Program, Scope, Sql, Type, Variable, VariableConflict, VariableId,
+    },
     report::{Item, Report, state},
 };
 
@@ -134,19 +136,19 @@ pub fn parse(
     let mut parser = Parser {
         source,
         tokens: &tokens,
-        at: 0,
+        position: 0,
         signature,
         resolver,
         program: Program { options: signature.options, ..Program::default() },
         scope: Scope::default(),
-        nesting: 0,
+        depth: 0,
         line_ends: source.match_indices('\n').map(|(at, _)| at).collect(),
     };
-    match parser.function() {
+    match parser.parse_function() {
         Ok(()) => Ok(parser.program),
         Err(error) if error.position.is_some() && signature.is_validated => Err(error),
         Err(error) => {
-            let line = parser.line_of(parser.at.saturating_sub(1));
+            let line = parser.line_of(parser.position.saturating_sub(1));
             let name = &signature.name;
             Err(error.with(Item::Stack, format!("compilation of PL/pgSQL function \"{name}\" near line {line}")))
         }
@@ -158,20 +160,20 @@ struct Parser<'a> {
     /// The tokens. The last one is empty, and stands for the end of the source.
     tokens: &'a [Token],
     /// The position of the next token.
-    at: usize,
+    position: usize,
     signature: &'a Signature,
     resolver: &'a dyn Resolver,
     program: Program,
     scope: Scope,
-    nesting: usize,
+    depth: usize,
     /// The byte offsets of the source's line breaks.
     line_ends: Vec<usize>,
 }
 
 impl<'a> Parser<'a> {
-    fn function(&mut self) -> Result<()> {
+    fn parse_function(&mut self) -> Result<()> {
         let signature = self.signature;
-        self.enter(&signature.name, NameTarget::Block);
+        self.enter_scope(&signature.name, NameTarget::Block);
         for parameter in &signature.parameters {
             let id = self.new_variable(parameter.names.last().map_or("", String::as_str), parameter.data_type);
             for name in &parameter.names {
@@ -182,14 +184,14 @@ impl<'a> Parser<'a> {
                 self.add_name(name, NameTarget::Variable(id));
             }
         }
-        self.program.found = self.declare("found", Type::BOOLEAN);
+        self.program.found_variable = self.declare("found", Type::BOOLEAN);
         self.program.missing_return = match signature.returns {
             Returns::Value if !signature.is_set => Some("control reached end of function without RETURN"),
             Returns::Trigger => Some("control reached end of trigger procedure without RETURN"),
             _ => None,
         };
         while self.eat("#") {
-            self.option()?;
+            self.parse_compile_option()?;
         }
         let label = self.label()?;
         self.program.body = self.block(label)?;
@@ -197,11 +199,11 @@ impl<'a> Parser<'a> {
         if self.is_end() { Ok(()) } else { Err(self.syntax_error()) }
     }
 
-    fn option(&mut self) -> Result<()> {
+    fn parse_compile_option(&mut self) -> Result<()> {
         if self.eat("variable_conflict") {
-            let choice = VariableConflict::named(&self.token(self.at).text).ok_or_else(|| self.syntax_error())?;
+            let choice = VariableConflict::named(&self.token(self.position).text).ok_or_else(|| self.syntax_error())?;
             self.program.options.variable_conflict = choice;
-            self.at += 1;
+            self.position += 1;
         } else if self.eat("print_strict_params") {
             self.program.options.prints_strict_parameters = match self.name()? {
                 "on" => true,
@@ -221,7 +223,7 @@ impl<'a> Parser<'a> {
     }
 
     fn is_end(&self) -> bool {
-        self.at + 1 >= self.tokens.len()
+        self.position + 1 >= self.tokens.len()
     }
 
     /// Returns the text of a keyword or a symbol, and otherwise an empty string. A word behind a dot is no keyword.
@@ -236,12 +238,12 @@ impl<'a> Parser<'a> {
 
     /// Returns the next token, if it is a keyword or a symbol.
     fn peek(&self) -> &'a str {
-        self.keyword(self.at)
+        self.keyword(self.position)
     }
 
     fn eat(&mut self, keyword: &str) -> bool {
         let is_next = self.peek() == keyword;
-        self.at += usize::from(is_next);
+        self.position += usize::from(is_next);
         is_next
     }
 
@@ -255,11 +257,11 @@ impl<'a> Parser<'a> {
     }
 
     fn name(&mut self) -> Result<&'a str> {
-        if !self.is_name(self.at) {
+        if !self.is_name(self.position) {
             return Err(self.syntax_error());
         }
-        self.at += 1;
-        Ok(&self.token(self.at - 1).text)
+        self.position += 1;
+        Ok(&self.token(self.position - 1).text)
     }
 
     /// Returns the parts of the dotted name that begins at token `at`. A name of n parts has 2n − 1 tokens.
@@ -300,34 +302,34 @@ impl<'a> Parser<'a> {
     }
 
     fn syntax_error(&self) -> Report {
-        self.error_near(self.at, "syntax error")
+        self.error_near(self.position, "syntax error")
     }
 
     /// Returns the error for a next token that should name a variable.
-    fn not_a_variable(&self) -> Report {
-        match Vec::from_iter(self.dotted_name(self.at).into_iter().take(3)).join(".") {
+    fn not_a_variable_error(&self) -> Report {
+        match Vec::from_iter(self.dotted_name(self.position).into_iter().take(3)).join(".") {
             name if name.is_empty() => self.syntax_error(),
-            name => self.error_at(self.at, state::SYNTAX_ERROR, format!("\"{name}\" is not a known variable")),
+            name => self.error_at(self.position, state::SYNTAX_ERROR, format!("\"{name}\" is not a known variable")),
         }
     }
 
     fn add_name(&mut self, text: &str, meaning: NameTarget) {
-        self.program.names.push(Name { text: text.to_owned(), meaning, outer: self.scope });
+        self.program.names.push(NamespaceItem { text: text.to_owned(), meaning, outer: self.scope });
         self.scope = Scope(Some(self.program.names.len() - 1));
     }
 
     /// Begins the scope of a block or a loop.
-    fn enter(&mut self, label: &str, meaning: NameTarget) -> Label {
+    fn enter_scope(&mut self, label: &str, meaning: NameTarget) -> Label {
         self.add_name(label, meaning);
         self.program.names.len() - 1
     }
 
-    fn leave(&mut self, label: Label) {
+    fn leave_scope(&mut self, label: Label) {
         self.scope = self.program.names[label].outer;
     }
 
     fn is_declared_here(&self, name: &str) -> bool {
-        let visible = self.program.visible(self.scope);
+        let visible = self.program.visible_names(self.scope);
         visible
             .take_while(|(_, column)| matches!(column.meaning, NameTarget::Variable(_)))
             .any(|(_, column)| column.text == name)

@@ -59,19 +59,19 @@ fn split_format(format: &str) -> Vec<String> {
 
 impl Parser<'_> {
     /// Parses the next token as one of `choices`.
-    fn choice<T: Copy>(&mut self, choices: &[(&'static str, T)]) -> Option<(&'static str, T)> {
+    fn parse_one_of<T: Copy>(&mut self, choices: &[(&'static str, T)]) -> Option<(&'static str, T)> {
         choices.iter().copied().find(|(keyword, _)| self.eat(keyword))
     }
 
-    pub(super) fn raise(&mut self) -> Result<StatementKind> {
+    pub(super) fn raise_statement(&mut self) -> Result<StatementKind> {
         let mut raise = Raise::default();
         if self.peek() == ";" {
             return Ok(StatementKind::Raise(Box::new(raise)));
         }
-        raise.level = self.choice(&LEVELS).and_then(|(_, level)| level);
-        let token = self.token(self.at);
+        raise.level = self.parse_one_of(&LEVELS).and_then(|(_, level)| level);
+        let token = self.token(self.position);
         if token.kind == TokenKind::String {
-            self.at += 1;
+            self.position += 1;
             raise.format = split_format(&token.text);
             while self.eat(",") {
                 raise.arguments.push(self.expression(&[",", "using", ";"])?);
@@ -83,11 +83,11 @@ impl Parser<'_> {
             raise.condition = self.condition_states(name)?.into_iter().next().map(|code| (name.to_owned(), code));
         }
         while self.eat(if raise.options.is_empty() { "using" } else { "," }) {
-            let option = self.choice(&RAISE_OPTIONS);
+            let option = self.parse_one_of(&RAISE_OPTIONS);
             let (keyword, item) =
-                option.ok_or_else(|| self.error_near(self.at, "unrecognized RAISE statement option"))?;
+                option.ok_or_else(|| self.error_near(self.position, "unrecognized RAISE statement option"))?;
             if !self.eat("=") && !self.eat(":=") {
-                return Err(self.error_near(self.at, "syntax error, expected \"=\""));
+                return Err(self.error_near(self.position, "syntax error, expected \"=\""));
             }
             raise.options.push((keyword, item, self.expression(&[",", ";"])?));
         }
@@ -100,12 +100,12 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of GET DIAGNOSTICS.
-    pub(super) fn diagnostics(&mut self) -> Result<StatementKind> {
-        let (start, mut items) = (self.at - 1, Vec::new());
+    pub(super) fn diagnostics_statement(&mut self) -> Result<StatementKind> {
+        let (start, mut items) = (self.position - 1, Vec::new());
         let is_stacked = !self.eat("current") && self.eat("stacked");
         self.expect("diagnostics")?;
         while items.is_empty() || self.eat(",") {
-            let at = self.at;
+            let at = self.position;
             let target = self.named_target()?;
             let variable = &self.program.variables[target.variable];
             if (target.path.is_empty() && variable.data_type.is_row()) || self.peek() == "[" {
@@ -115,9 +115,9 @@ impl Parser<'_> {
             if !self.eat(":=") {
                 self.expect("=")?;
             }
-            let choice = self.choice(&DIAGNOSTICS);
+            let choice = self.parse_one_of(&DIAGNOSTICS);
             let (keyword, item) =
-                choice.ok_or_else(|| self.error_near(self.at, "unrecognized GET DIAGNOSTICS item"))?;
+                choice.ok_or_else(|| self.error_near(self.position, "unrecognized GET DIAGNOSTICS item"))?;
             let area = match (item, is_stacked) {
                 (Diagnostic::RowCount, true) => "STACKED",
                 (Diagnostic::Stacked(_), false) => "CURRENT",

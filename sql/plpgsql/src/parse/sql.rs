@@ -12,7 +12,7 @@ impl Parser<'_> {
     /// Advances to the first of `ends` outside of brackets, and returns the tokens before it. The last of `ends` is
     /// the one that an error asks for.
     pub(super) fn tokens_until(&mut self, ends: &[&str], mode: SqlMode) -> Result<Range<usize>> {
-        let (start, mut depth) = (self.at, 0_usize);
+        let (start, mut depth) = (self.position, 0_usize);
         let (noun, missing) = match mode {
             SqlMode::Statement => ("statement", "missing SQL statement"),
             SqlMode::Expression | SqlMode::Assignment => ("expression", "missing expression"),
@@ -22,18 +22,18 @@ impl Parser<'_> {
             match self.peek() {
                 "(" | "[" => depth += 1,
                 ")" | "]" if depth > 0 => depth -= 1,
-                ")" | "]" => return Err(self.error_near(self.at, "mismatched parentheses")),
-                _ if stops && depth > 0 => return Err(self.error_near(self.at, "mismatched parentheses")),
+                ")" | "]" => return Err(self.error_near(self.position, "mismatched parentheses")),
+                _ if stops && depth > 0 => return Err(self.error_near(self.position, "mismatched parentheses")),
                 _ if stops => {
                     let expected = ends.last().map(|end| end.to_uppercase()).unwrap_or_default();
                     let message = format!("missing \"{expected}\" at end of SQL {noun}");
-                    return Err(self.error_at(self.at, state::SYNTAX_ERROR, message));
+                    return Err(self.error_at(self.position, state::SYNTAX_ERROR, message));
                 }
                 _ => {}
             }
-            self.at += 1;
+            self.position += 1;
         }
-        if self.at == start { Err(self.error_near(self.at, missing)) } else { Ok(start..self.at) }
+        if self.position == start { Err(self.error_near(self.position, missing)) } else { Ok(start..self.position) }
     }
 
     pub(super) fn new_sql(&mut self, text: &str, mode: SqlMode) -> Sql {
@@ -43,7 +43,7 @@ impl Parser<'_> {
     }
 
     /// Checks the syntax of a text that begins at the byte `start` of the source.
-    pub(super) fn checked(&self, sql: Sql, start: usize) -> Result<Sql> {
+    pub(super) fn check_sql_syntax(&self, sql: Sql, start: usize) -> Result<Sql> {
         match self.resolver.check_syntax(&sql.statement()) {
             Ok(()) => Ok(sql),
             Err(mut error) => {
@@ -59,7 +59,7 @@ impl Parser<'_> {
         let variable = self.variable_at(value).filter(|(_, end)| *end == tokens.end && mode != SqlMode::Statement);
         let (text, value_start) = (self.text(tokens), self.token(value).span.start - start);
         let sql = Sql { variable: variable.map(|(id, _)| id), value_start, ..self.new_sql(text, mode) };
-        self.checked(sql, start)
+        self.check_sql_syntax(sql, start)
     }
 
     pub(super) fn sql_of(&mut self, tokens: Range<usize>, mode: SqlMode) -> Result<Sql> {
@@ -97,7 +97,7 @@ impl Parser<'_> {
     }
 
     /// Parses the rest of an EXECUTE statement. Its INTO may come before or behind USING.
-    pub(super) fn execute(&mut self) -> Result<StatementKind> {
+    pub(super) fn execute_statement(&mut self) -> Result<StatementKind> {
         let text = self.expression(&["into", "using", ";"])?;
         let before = self.optional_into()?;
         let using = self.using_clause(&[",", "into", ";"])?;
@@ -106,44 +106,46 @@ impl Parser<'_> {
     }
 
     /// Parses PERFORM, which is a SELECT under another keyword.
-    pub(super) fn perform(&mut self) -> Result<StatementKind> {
+    pub(super) fn perform_statement(&mut self) -> Result<StatementKind> {
         const KEYWORD: &str = "perform";
         let tokens = self.tokens_until(&[";"], SqlMode::Statement)?;
         let start = self.token(tokens.start).span.start;
         let text = format!("SELECT{}", self.text(tokens).get(KEYWORD.len()..).unwrap_or_default());
         let sql = self.new_sql(&text, SqlMode::Statement);
-        self.checked(sql, start + 1).map(StatementKind::Perform)
+        self.check_sql_syntax(sql, start + 1).map(StatementKind::Perform)
     }
 
     /// Parses an SQL statement that stands alone, and takes PL/pgSQL's INTO clause out of it.
     pub(super) fn plain_statement(&mut self) -> Result<StatementKind> {
-        let (first, mut into, mut blanks) = (self.at, None, 0..0);
+        let (first, mut into, mut blanks) = (self.position, None, 0..0);
         let kind = self.keyword(first + if self.keyword(first + 1) == "or" { 3 } else { 1 });
         let is_routine = self.peek() == "create" && matches!(kind, "function" | "procedure");
         // A semicolon does not end the statement within a rule's actions or a BEGIN ATOMIC body.
         let (mut brackets, mut blocks) = (0_usize, 0_usize);
         while self.peek() != ";" || brackets + blocks > 0 {
-            let names_table = self.at > first && matches!(self.keyword(self.at - 1), "insert" | "merge");
+            let names_table = self.position > first && matches!(self.keyword(self.position - 1), "insert" | "merge");
             match self.peek() {
-                _ if self.is_end() => return Err(self.error_near(self.at, "unexpected end of function definition")),
+                _ if self.is_end() => {
+                    return Err(self.error_near(self.position, "unexpected end of function definition"));
+                }
                 "(" => brackets += 1,
                 ")" => brackets = brackets.saturating_sub(1),
                 "begin" | "case" if is_routine && brackets == 0 => blocks += 1,
                 "end" if is_routine && brackets == 0 => blocks = blocks.saturating_sub(1),
                 "into" if !names_table && self.keyword(first) != "import" => {
                     if into.is_some() {
-                        return Err(self.error_near(self.at, "INTO specified more than once"));
+                        return Err(self.error_near(self.position, "INTO specified more than once"));
                     }
-                    let clause_start = self.token(self.at).span.start;
+                    let clause_start = self.token(self.position).span.start;
                     into = self.optional_into()?;
-                    blanks = clause_start..self.token(self.at).span.start;
+                    blanks = clause_start..self.token(self.position).span.start;
                     continue;
                 }
                 _ => {}
             }
-            self.at += 1;
+            self.position += 1;
         }
-        let (start, end) = (self.token(first).span.start, self.token(self.at).span.start);
+        let (start, end) = (self.token(first).span.start, self.token(self.position).span.start);
         let text = match into {
             Some(_) => {
                 [&self.source[start..blanks.start], &" ".repeat(blanks.len()), &self.source[blanks.end..end]].concat()
@@ -151,7 +153,7 @@ impl Parser<'_> {
             None => self.source[start..end].to_owned(),
         };
         let sql = self.new_sql(text.trim_end(), SqlMode::Statement);
-        Ok(StatementKind::Execute(Query::Static(self.checked(sql, start)?), into))
+        Ok(StatementKind::Execute(Query::Static(self.check_sql_syntax(sql, start)?), into))
     }
 
     fn optional_into(&mut self) -> Result<Option<IntoClause>> {
@@ -166,12 +168,14 @@ impl Parser<'_> {
     pub(super) fn destination(&mut self) -> Result<Destination> {
         let mut targets = Vec::new();
         loop {
-            let at = self.at;
+            let at = self.position;
             let target = self.named_target()?;
             let variable = &self.program.variables[target.variable];
             if target.path.is_empty() && variable.data_type.is_row() {
                 let (at, message) = match (targets.is_empty(), self.peek()) {
-                    (true, ",") => (self.at, "record variable cannot be part of multiple-item INTO list".to_owned()),
+                    (true, ",") => {
+                        (self.position, "record variable cannot be part of multiple-item INTO list".to_owned())
+                    }
                     (true, _) => return Ok(Destination::Row(target.variable)),
                     (false, _) => (at, format!("\"{}\" is not a scalar variable", variable.name)),
                 };
@@ -186,17 +190,17 @@ impl Parser<'_> {
 
     /// Parses the name of a variable that may be assigned, and the names of any fields behind it.
     pub(super) fn named_target(&mut self) -> Result<Target> {
-        let parts = self.dotted_name(self.at);
-        let (variable, used) = self.program.lookup(self.scope, &parts).ok_or_else(|| self.not_a_variable())?;
+        let parts = self.dotted_name(self.position);
+        let (variable, used) = self.program.lookup(self.scope, &parts).ok_or_else(|| self.not_a_variable_error())?;
         self.program.variables[variable]
             .check_assignable()
-            .map_err(|error| error.at(self.token(self.at).span.start))?;
-        self.at += 2 * parts.len() - 1;
+            .map_err(|error| error.at(self.token(self.position).span.start))?;
+        self.position += 2 * parts.len() - 1;
         Ok(Target { variable, path: parts[used..].iter().map(|field| Step::Field((*field).to_owned())).collect() })
     }
 
     pub(super) fn assignment(&mut self) -> Result<StatementKind> {
-        let first = self.at;
+        let first = self.position;
         let mut target = self.named_target()?;
         loop {
             let mut subscripts = Vec::new();

@@ -9,11 +9,11 @@ use kv::Client;
 use proto::{Timestamp, version::Feature};
 
 use super::{
-    hold, limits,
+    limits,
     presence::{Presence, Sessions},
     read_all,
     record::{SERVICE_PREFIX, Slot},
-    remove, update,
+    remove, set_safe_point, update,
 };
 
 /// The pause between two rounds. A service safe point is moved when it is at least this far behind its slot.
@@ -28,14 +28,14 @@ pub async fn run(config: GatewayConfig, catalog: Arc<LeasedCatalog>) {
         config.clock.sleep(PAUSE).await;
         if config.pd.known_cluster_version().allows(Feature::LogicalReplication)
             && catalog.holds()
-            && let Err(error) = round(&config.client, &catalog.current()).await
+            && let Err(error) = maintain_slots_once(&config.client, &catalog.current()).await
         {
             tracing::debug!(%error, "replication slots were not maintained");
         }
     }
 }
 
-async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+async fn maintain_slots_once(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
     let mut points = client.service_safe_points().await?;
     points.retain(|point| point.service.starts_with(SERVICE_PREFIX));
     if points.is_empty() {
@@ -47,7 +47,8 @@ async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
         if slot.invalidated_ms != 0 {
             continue;
         }
-        let held_ms = points.iter().find(|point| point.service == slot.service()).map(|point| Timestamp(point.ts));
+        let held_ms =
+            points.iter().find(|point| point.service == slot.safe_point_name()).map(|point| Timestamp(point.ts));
         let held_ms = held_ms.map_or(0, Timestamp::physical_ms);
         if slot.is_lost(now, limits) {
             update(client, &slot.name, move |slot, now| slot.invalidate_if_lost(now, limits)).await?;
@@ -56,7 +57,7 @@ async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
         }
     }
     for point in &points {
-        let unused_since_ms = match slots.iter().find(|slot| slot.service() == point.service) {
+        let unused_since_ms = match slots.iter().find(|slot| slot.safe_point_name() == point.service) {
             Some(slot) if slot.invalidated_ms == 0 => continue,
             Some(slot) => slot.invalidated_ms,
             None => Timestamp(point.service[SERVICE_PREFIX.len()..].parse().unwrap_or(0)).physical_ms(),
@@ -70,7 +71,7 @@ async fn round(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
 
 /// Moves a slot's service safe point to its position. Invalidates the slot if the changes from there on are gone.
 async fn advance_safe_point(client: &Client, slot: &Slot) -> SqlResult<()> {
-    match hold(client, slot).await {
+    match set_safe_point(client, slot).await {
         Err(kv::Error::SnapshotTooOld { .. }) => {
             let position = (slot.id, slot.start(), 0);
             let invalidate = move |stored: &mut Slot, now: Timestamp| {

@@ -66,13 +66,13 @@ pub struct SlotStatus {
 }
 
 /// Returns the cluster's value of [`KEEP_TIME`]; `None` means no limit.
-fn keep_time(roles: &Roles) -> Option<Duration> {
+fn retention_limit(roles: &Roles) -> Option<Duration> {
     duration(roles.system_settings.get(KEEP_TIME).map_or(DEFAULT_KEEP_TIME, String::as_str)).map(Duration::from_millis)
 }
 
 /// Returns the current conditions under which a slot stays valid.
 pub async fn limits(client: &Client, roles: &Roles) -> SqlResult<SlotLimits> {
-    Ok(SlotLimits { keep_time: keep_time(roles), timeline_start: client.timeline_start().await? })
+    Ok(SlotLimits { keep_time: retention_limit(roles), timeline_start: client.timeline_start().await? })
 }
 
 /// Returns the error 42704 for a slot that does not exist.
@@ -159,20 +159,20 @@ pub async fn update(
 }
 
 /// Sets the service safe point of a slot to its position. It does not expire: [`maintenance`] removes it.
-async fn hold(client: &Client, slot: &Slot) -> Result<(), kv::Error> {
-    client.set_service_safe_point(&slot.service(), slot.start().restart_ts(), Duration::MAX).await
+async fn set_safe_point(client: &Client, slot: &Slot) -> Result<(), kv::Error> {
+    client.set_service_safe_point(&slot.safe_point_name(), slot.start().restart_ts(), Duration::MAX).await
 }
 
 /// Removes the service safe point of a slot that does not exist. After a failure, [`maintenance`] does it.
-async fn release(client: &Client, slot: &Slot) {
-    if let Err(error) = client.remove_service_safe_point(&slot.service()).await {
+async fn remove_safe_point(client: &Client, slot: &Slot) {
+    if let Err(error) = client.remove_service_safe_point(&slot.safe_point_name()).await {
         tracing::debug!(slot = slot.name, %error, "a service safe point was not removed yet");
     }
 }
 
 /// Stores a new slot. Fails with 42710 if its name is taken, and with 53400 if there are [`MAX_SLOTS`].
 pub async fn create(client: &Client, slot: &Slot) -> SqlResult<()> {
-    hold(client, slot).await?;
+    set_safe_point(client, slot).await?;
     for _ in 0..ATTEMPTS {
         let txn = client.begin().await?;
         let slots = read_all(&txn).await?;
@@ -188,7 +188,7 @@ pub async fn create(client: &Client, slot: &Slot) -> SqlResult<()> {
             }),
         };
         if let Some(refusal) = refusal {
-            release(client, slot).await;
+            remove_safe_point(client, slot).await;
             return Err(refusal);
         }
         txn.put(record::creation_key(), Vec::<u8>::new())?;
@@ -213,7 +213,7 @@ pub async fn remove(client: &Client, slot: &Slot) -> SqlResult<bool> {
                 continue;
             }
         }
-        release(client, slot).await;
+        remove_safe_point(client, slot).await;
         return Ok(true);
     }
     Err(contention())

@@ -31,7 +31,7 @@ pub enum Presence<'a> {
 /// The sessions of all nodes at one time.
 #[derive(Default)]
 pub struct Sessions {
-    answers: Vec<(StoreId, GatewayResponse)>,
+    gateway_responses: Vec<(StoreId, GatewayResponse)>,
     /// The stores that PD has heard from within `SILENCE_MS`.
     live_stores: Vec<u64>,
 }
@@ -42,13 +42,16 @@ impl Sessions {
     pub async fn fetch(client: &kv::Client) -> SqlResult<Sessions> {
         let answers = client.gateways().await?;
         let stores = client.pd().stores().await?.into_iter().filter(|status| status.silent_ms <= SILENCE_MS);
-        Ok(Sessions { answers, live_stores: stores.filter_map(|status| Some(status.store?.id)).collect() })
+        Ok(Sessions {
+            gateway_responses: answers,
+            live_stores: stores.filter_map(|status| Some(status.store?.id)).collect(),
+        })
     }
 
     /// Tells whether the recorded holder of `slot` still has it. A holder whose node has restarted is gone.
     pub fn presence(&self, slot: &Slot) -> Presence<'_> {
         let Some(holder) = slot.holder else { return Presence::Gone };
-        match self.answers.iter().find(|(store, _)| store.0 == holder.store) {
+        match self.gateway_responses.iter().find(|(store, _)| store.0 == holder.store) {
             Some((_, answer)) if answer.gateway_id == holder.gateway => {
                 let holds = |session: &&SessionStatus| session.pid == holder.pid && session.slots.contains(&slot.name);
                 answer.sessions.iter().find(holds).map_or(Presence::Gone, Presence::Present)
@@ -67,7 +70,7 @@ mod tests {
     fn the_holders_node_decides_unless_it_is_silent() {
         let session = SessionStatus { pid: 5, slots: vec!["a".into()], ..Default::default() };
         let answer = GatewayResponse { gateway_id: 9, sessions: vec![session], ..Default::default() };
-        let sessions = Sessions { answers: vec![(StoreId(1), answer)], live_stores: vec![1, 2] };
+        let sessions = Sessions { gateway_responses: vec![(StoreId(1), answer)], live_stores: vec![1, 2] };
         let presence = |name: &str, store, gateway, pid| {
             let holder = Some(Holder { store, gateway, pid, acquisition: 1 });
             sessions.presence(&Slot { name: name.into(), holder, ..Slot::default() })

@@ -183,7 +183,7 @@ impl Slot {
     }
 
     /// Returns the name of the slot's service safe point.
-    pub(super) fn service(&self) -> String {
+    pub(super) fn safe_point_name(&self) -> String {
         format!("{SERVICE_PREFIX}{}", self.id)
     }
 

@@ -138,7 +138,7 @@ impl Origin {
     }
 
     /// Returns the stored progress if it is this origin's, and else that of a new origin.
-    fn own(&self, stored: Option<Progress>) -> Progress {
+    fn progress_or_default(&self, stored: Option<Progress>) -> Progress {
         let new = Progress { incarnation: self.incarnation, ..Progress::default() };
         stored.filter(|progress| progress.incarnation == self.incarnation).unwrap_or(new)
     }
@@ -151,7 +151,7 @@ impl Origin {
 
     /// Reads the newest progress.
     pub async fn newest_progress(&self, client: &Client) -> SqlResult<Progress> {
-        Ok(self.own(self.progress(&client.begin().await?).await?))
+        Ok(self.progress_or_default(self.progress(&client.begin().await?).await?))
     }
 
     /// Fails with 55000 if the origin's position is from before an unsafe recovery.
@@ -167,7 +167,7 @@ impl Origin {
     }
 
     /// Returns error 55006 for an origin that another session holds.
-    fn in_use(&self, holder: Holder) -> SqlError {
+    fn in_use_error(&self, holder: Holder) -> SqlError {
         let message = format!("replication origin with ID {} is already active for PID {}", self.id, holder.pid);
         SqlError::new(SqlState::OBJECT_IN_USE, message)
     }
@@ -175,7 +175,7 @@ impl Origin {
     /// Returns the last holder, whose session has ended. Fails with 55006 if it has not.
     pub async fn former_holder(&self, client: &Client) -> SqlResult<Option<Holder>> {
         match self.newest_progress(client).await?.holder {
-            Some(holder) if holder.is_alive(client).await? => Err(self.in_use(holder)),
+            Some(holder) if holder.is_alive(client).await? => Err(self.in_use_error(holder)),
             former => Ok(former),
         }
     }
@@ -190,9 +190,9 @@ impl Origin {
     ) -> SqlResult<Progress> {
         let mut progress = Progress::default();
         let replace = |stored: Option<Progress>| {
-            progress = self.own(stored);
+            progress = self.progress_or_default(stored);
             if let Some(other) = progress.holder.filter(|holder| Some(*holder) != expected) {
-                return Err(self.in_use(other));
+                return Err(self.in_use_error(other));
             }
             change(&mut progress);
             Ok(Some(progress))
@@ -209,7 +209,7 @@ impl Origin {
     /// Makes `txn` move the position forward to `remote`, unless it is there already. Fails with 55006 if `holder` no
     /// longer holds the origin.
     pub async fn advance(&self, txn: &Txn, holder: Holder, remote: Lsn) -> SqlResult<()> {
-        let mut progress = self.own(records::lock(txn, &self.key(PROGRESS)).await?);
+        let mut progress = self.progress_or_default(records::lock(txn, &self.key(PROGRESS)).await?);
         if progress.holder != Some(holder) {
             let message = format!("replication origin \"{}\" was taken over by another session", self.name);
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));

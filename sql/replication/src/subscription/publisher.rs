@@ -71,7 +71,7 @@ pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-fn literal(text: &str) -> String {
+fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
@@ -81,12 +81,12 @@ pub fn list(names: &[String], quote: fn(&str) -> String) -> String {
 }
 
 /// Returns a value of a row; an empty text for NULL.
-fn field(row: &TextRow, at: usize) -> &str {
+fn field_text(row: &TextRow, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
 
 /// Puts `description` before the message of the publisher's error.
-fn failed(description: String, error: SqlError) -> SqlError {
+fn publisher_error(description: String, error: SqlError) -> SqlError {
     let message = format!("{description}: {}", error.message);
     error.with_message(message)
 }
@@ -96,7 +96,7 @@ impl Publisher {
     pub async fn connect(connector: Option<&dyn Connector>, connection_string: &str, name: &str) -> SqlResult<Self> {
         let connector =
             connector.ok_or_else(|| SqlError::unsupported("a connection to a publisher in this process"))?;
-        let not_connected = |error| failed("could not connect to the publisher".to_owned(), error);
+        let not_connected = |error| publisher_error("could not connect to the publisher".to_owned(), error);
         let mut connection = connector.connect(connection_string, name).await.map_err(not_connected)?;
         if connection.server_version() < OLDEST_VERSION {
             return Err(SqlError::unsupported(format!("a subscription to PostgreSQL {}", connection.server_version())));
@@ -106,21 +106,25 @@ impl Publisher {
     }
 
     async fn query(&mut self, sql: &str, description: &str) -> SqlResult<Vec<TextRow>> {
-        self.connection.query(sql).await.map_err(|error| failed(format!("could not {description}"), error))
+        self.connection.query(sql).await.map_err(|error| publisher_error(format!("could not {description}"), error))
     }
 
     /// Returns those of `publications` that do not exist.
     pub async fn missing_publications(&mut self, publications: &[String]) -> SqlResult<Vec<String>> {
         let sql = "SELECT pubname FROM pg_catalog.pg_publication";
         let rows = self.query(sql, "receive list of publications from the publisher").await?;
-        Ok(publications.iter().filter(|name| rows.iter().all(|row| field(row, 0) != name.as_str())).cloned().collect())
+        Ok(publications
+            .iter()
+            .filter(|name| rows.iter().all(|row| field_text(row, 0) != name.as_str()))
+            .cloned()
+            .collect())
     }
 
     /// Returns the schema and the name of each table under whose name the publications send changes. A partition is
     /// left out if its changes come as those of an ancestor.
     pub async fn tables(&mut self, publications: &[String]) -> SqlResult<Vec<(String, String)>> {
         let description = "receive list of replicated tables from the publisher";
-        let names = list(publications, literal);
+        let names = list(publications, quote_literal);
         let sql = format!(
             "SELECT DISTINCT c.oid, t.schemaname, t.tablename FROM {PUBLISHED_TABLES} WHERE t.pubname IN ({names})"
         );
@@ -128,14 +132,14 @@ impl Publisher {
         let sql = "SELECT i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i \
             JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE c.relispartition";
         let partitions = self.query(sql, description).await?;
-        let parents = BTreeMap::from_iter(partitions.iter().map(|row| (field(row, 0), field(row, 1))));
-        let listed = BTreeMap::from_iter(tables.iter().map(|row| (field(row, 0), row)));
+        let parents = BTreeMap::from_iter(partitions.iter().map(|row| (field_text(row, 0), field_text(row, 1))));
+        let listed = BTreeMap::from_iter(tables.iter().map(|row| (field_text(row, 0), row)));
         let has_listed_ancestor = |oid: &str| {
             let ancestors = std::iter::successors(parents.get(oid), |oid| parents.get(**oid));
             ancestors.take(parents.len()).any(|oid| listed.contains_key(*oid))
         };
-        let own_tables = tables.iter().filter(|row| !has_listed_ancestor(field(row, 0)));
-        Ok(own_tables.map(|row| (field(row, 1).to_owned(), field(row, 2).to_owned())).collect())
+        let own_tables = tables.iter().filter(|row| !has_listed_ancestor(field_text(row, 0)));
+        Ok(own_tables.map(|row| (field_text(row, 1).to_owned(), field_text(row, 2).to_owned())).collect())
     }
 
     /// Creates the lasting slot of a subscription.
@@ -161,14 +165,14 @@ impl Publisher {
         let description = format!("start initial contents copy for table \"{schema}.{name}\"");
         self.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ", &description).await?;
         let sql = format!("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'use')", identifier(slot));
-        let lsn: Lsn = self.query(&sql, &description).await?.first().map_or("", |row| field(row, 1)).parse()?;
+        let lsn: Lsn = self.query(&sql, &description).await?.first().map_or("", |row| field_text(row, 1)).parse()?;
         let sql = format!(
             "SELECT t.pubname, t.rowfilter, c.relkind, a.attname, a.attgenerated FROM {PUBLISHED_TABLES} \
              LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attname = ANY (t.attnames) \
              WHERE t.schemaname = {} AND t.tablename = {} AND t.pubname IN ({}) ORDER BY a.attnum",
-            literal(schema),
-            literal(name),
-            list(publications, literal)
+            quote_literal(schema),
+            quote_literal(name),
+            list(publications, quote_literal)
         );
         let rows = self.query(&sql, &description).await?;
         let has_generated_columns = self.connection.server_version() >= GENERATED_COLUMNS_VERSION;
@@ -189,18 +193,18 @@ impl Publisher {
         let sql = format!(
             "SELECT pg_catalog.pg_terminate_backend(active_pid, {TERMINATION_WAIT_MS}) \
              FROM pg_catalog.pg_replication_slots WHERE slot_name = {} AND active_pid = {former_pid}",
-            literal(slot)
+            quote_literal(slot)
         );
         if let Err(error) = self.connection.query(&sql).await {
             tracing::info!(slot, former_pid, %error, "the former sender of a subscription was not terminated");
         }
         let rows = self.query("SELECT pg_catalog.pg_backend_pid()", "start WAL streaming").await?;
-        Ok(rows.first().and_then(|row| field(row, 0).parse().ok()).unwrap_or(0))
+        Ok(rows.first().and_then(|row| field_text(row, 0).parse().ok()).unwrap_or(0))
     }
 
     /// Starts the stream of the transactions that commit at or after `start`.
     pub async fn start_stream(&mut self, slot: &str, start: Lsn, publications: &[String]) -> SqlResult<()> {
-        let (slot, names) = (identifier(slot), literal(&list(publications, identifier)));
+        let (slot, names) = (identifier(slot), quote_literal(&list(publications, identifier)));
         let sql =
             format!("START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names})");
         self.query(&sql, "start WAL streaming").await.map(drop)
@@ -217,9 +221,9 @@ fn copy_statement(
 ) -> SqlResult<(String, Vec<String>)> {
     let mut publications = BTreeMap::<&str, (&str, Vec<String>)>::new();
     for row in rows {
-        let (_, columns) = publications.entry(field(row, 0)).or_insert((field(row, 1), Vec::new()));
-        let is_sent = !field(row, 3).is_empty() && (has_generated_columns || field(row, 4).is_empty());
-        columns.extend(is_sent.then(|| field(row, 3).to_owned()));
+        let (_, columns) = publications.entry(field_text(row, 0)).or_insert((field_text(row, 1), Vec::new()));
+        let is_sent = !field_text(row, 3).is_empty() && (has_generated_columns || field_text(row, 4).is_empty());
+        columns.extend(is_sent.then(|| field_text(row, 3).to_owned()));
     }
     let Some((_, columns)) = publications.values().next() else {
         let message = format!("table \"{schema}.{name}\" not found on publisher");
@@ -232,8 +236,8 @@ fn copy_statement(
     }
     let filters = Vec::from_iter(publications.values().map(|(filter, _)| *filter));
     let condition = if filters.contains(&"") { String::new() } else { format!(" WHERE ({})", filters.join(") OR (")) };
-    let is_partitioned = rows.iter().any(|row| field(row, 2) == "p");
-    let is_plain = !is_partitioned && !columns.is_empty() && rows.iter().all(|row| field(row, 4).is_empty());
+    let is_partitioned = rows.iter().any(|row| field_text(row, 2) == "p");
+    let is_plain = !is_partitioned && !columns.is_empty() && rows.iter().all(|row| field_text(row, 4).is_empty());
     let (table, names) = (format!("{}.{}", identifier(schema), identifier(name)), list(columns, identifier));
     let sql = match is_plain && condition.is_empty() {
         true => format!("COPY {table} ({names}) TO STDOUT"),

@@ -84,9 +84,9 @@ pub struct Stream {
     parser: LogicalReplicationParser,
     relations: BTreeMap<u32, Arc<RemoteRelation>>,
     /// The transactions that have ended, and the memory that they take.
-    complete: (Vec<RemoteTransaction>, usize),
+    complete_txns: (Vec<RemoteTransaction>, usize),
     /// The transaction whose changes are arriving, and the memory that they take.
-    open: Option<(RemoteTransaction, usize)>,
+    open_txn: Option<(RemoteTransaction, usize)>,
     /// All transactions that committed before this LSN have arrived.
     pub position: Lsn,
     /// When the publisher sent its last message, in microseconds since 1970.
@@ -95,7 +95,7 @@ pub struct Stream {
     pub wants_reply: bool,
 }
 
-fn violation(description: impl std::fmt::Display) -> SqlError {
+fn protocol_violation(description: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, format!("invalid logical replication message: {description}"))
 }
 
@@ -119,8 +119,8 @@ impl Stream {
         Stream {
             parser: LogicalReplicationParser::with_protocol_version(1),
             relations: BTreeMap::new(),
-            complete: (Vec::new(), 0),
-            open: None,
+            complete_txns: (Vec::new(), 0),
+            open_txn: None,
             position: start,
             sent_us: 0,
             wants_reply: false,
@@ -129,42 +129,42 @@ impl Stream {
 
     /// Takes the contents of a CopyData message. Fails with 08P01 if they are malformed or out of order.
     pub fn push(&mut self, mut data: Bytes) -> SqlResult<()> {
-        match (data.try_get_u8().map_err(violation)?, data.len()) {
+        match (data.try_get_u8().map_err(protocol_violation)?, data.len()) {
             (b'w', 24..) => {
                 data.advance(16);
                 self.sent_us = unix_us(data.get_i64());
                 let bytes = data.len();
-                let parsed = self.parser.parse_wal_message_bytes(data).map_err(violation)?;
+                let parsed = self.parser.parse_wal_message_bytes(data).map_err(protocol_violation)?;
                 self.add(parsed.message, bytes)
             }
             (b'k', 17..) => {
                 let position = Lsn(data.get_u64());
                 self.sent_us = unix_us(data.get_i64());
                 self.wants_reply |= data.get_u8() != 0;
-                if self.open.is_none() {
+                if self.open_txn.is_none() {
                     self.position = self.position.max(position);
                 }
                 Ok(())
             }
-            (tag, bytes) => Err(violation(format!("type {tag} with {bytes} bytes"))),
+            (tag, bytes) => Err(protocol_violation(format!("type {tag} with {bytes} bytes"))),
         }
     }
 
     fn add(&mut self, message: LogicalReplicationMessage, bytes: usize) -> SqlResult<()> {
         use pg_walstream::LogicalReplicationMessage as Message;
         let change = match message {
-            Message::Begin { final_lsn, timestamp, xid } if self.open.is_none() => {
+            Message::Begin { final_lsn, timestamp, xid } if self.open_txn.is_none() => {
                 let (commit_lsn, commit_us, changes) = (Lsn(final_lsn), unix_us(timestamp), Vec::new());
                 let begun =
                     RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
-                self.open = Some((begun, ITEM_BYTES));
+                self.open_txn = Some((begun, ITEM_BYTES));
                 return Ok(());
             }
             Message::Commit { commit_lsn, end_lsn, .. } => {
-                let open = self.open.take().filter(|(open, _)| open.commit_lsn.0 == commit_lsn);
-                let (open, bytes) = open.ok_or_else(|| violation("a Commit without its Begin"))?;
-                self.complete.0.push(RemoteTransaction { end_lsn: Some(Lsn(end_lsn)), ..open });
-                self.complete.1 += bytes;
+                let open = self.open_txn.take().filter(|(open, _)| open.commit_lsn.0 == commit_lsn);
+                let (open, bytes) = open.ok_or_else(|| protocol_violation("a Commit without its Begin"))?;
+                self.complete_txns.0.push(RemoteTransaction { end_lsn: Some(Lsn(end_lsn)), ..open });
+                self.complete_txns.1 += bytes;
                 self.position = self.position.max(Lsn(end_lsn));
                 return Ok(());
             }
@@ -177,20 +177,23 @@ impl Stream {
                 return Ok(());
             }
             Message::Type { .. } | Message::Origin { .. } | Message::Message { .. } => return Ok(()),
-            Message::Insert { relation_id, tuple } => self.row(Operation::Insert, relation_id, None, Some(tuple))?,
+            Message::Insert { relation_id, tuple } => {
+                self.build_row_change(Operation::Insert, relation_id, None, Some(tuple))?
+            }
             Message::Update { relation_id, old_tuple, new_tuple, .. } => {
-                self.row(Operation::Update, relation_id, old_tuple, Some(new_tuple))?
+                self.build_row_change(Operation::Update, relation_id, old_tuple, Some(new_tuple))?
             }
             Message::Delete { relation_id, old_tuple, .. } => {
-                self.row(Operation::Delete, relation_id, Some(old_tuple), None)?
+                self.build_row_change(Operation::Delete, relation_id, Some(old_tuple), None)?
             }
             Message::Truncate { relation_ids, flags } => Change::Truncate {
                 relations: relation_ids.iter().map(|id| self.relation(*id)).collect::<SqlResult<_>>()?,
                 restarts_identity: flags & RESTART_IDENTITY != 0,
             },
-            _ => return Err(violation("a message that is not expected here")),
+            _ => return Err(protocol_violation("a message that is not expected here")),
         };
-        let (open, open_bytes) = self.open.as_mut().ok_or_else(|| violation("a change outside of a transaction"))?;
+        let (open, open_bytes) =
+            self.open_txn.as_mut().ok_or_else(|| protocol_violation("a change outside of a transaction"))?;
         let values: usize =
             if let Change::Row(row) = &change { row.old.iter().chain(&row.new).map(Vec::len).sum() } else { 0 };
         *open_bytes += bytes + ITEM_BYTES + values * size_of::<ColumnData>();
@@ -199,32 +202,38 @@ impl Stream {
     }
 
     fn relation(&self, id: u32) -> SqlResult<Arc<RemoteRelation>> {
-        self.relations.get(&id).cloned().ok_or_else(|| violation(format!("relation {id} was not described")))
+        self.relations.get(&id).cloned().ok_or_else(|| protocol_violation(format!("relation {id} was not described")))
     }
 
-    fn row(&self, operation: Operation, id: u32, old: Option<TupleData>, new: Option<TupleData>) -> SqlResult<Change> {
+    fn build_row_change(
+        &self,
+        operation: Operation,
+        id: u32,
+        old: Option<TupleData>,
+        new: Option<TupleData>,
+    ) -> SqlResult<Change> {
         let relation = self.relation(id)?;
         let [old, new] = [old, new].map(|tuple| tuple.map(|tuple| tuple.columns.into_vec()));
         if old.iter().chain(&new).any(|values| values.len() != relation.columns.len()) {
-            return Err(violation(format!("a row does not have the columns of relation {id}")));
+            return Err(protocol_violation(format!("a row does not have the columns of relation {id}")));
         }
         Ok(Change::Row(RowChange { operation, relation, old, new }))
     }
 
     /// Returns whether changes must be taken before more messages are pushed.
     pub fn is_full(&self) -> bool {
-        self.complete.1 + self.open.as_ref().map_or(0, |(_, bytes)| *bytes) >= MAX_BYTES
+        self.complete_txns.1 + self.open_txn.as_ref().map_or(0, |(_, bytes)| *bytes) >= MAX_BYTES
     }
 
     /// Returns whether a transaction has begun and has not ended.
     pub fn is_in_transaction(&self) -> bool {
-        self.open.is_some()
+        self.open_txn.is_some()
     }
 
     /// Takes the transactions that have ended. If the open one fills the memory alone, its changes so far follow them.
     pub fn take(&mut self) -> Vec<RemoteTransaction> {
-        let (mut taken, _) = std::mem::take(&mut self.complete);
-        if let Some((open, bytes)) = self.open.as_mut().filter(|(_, bytes)| *bytes >= MAX_BYTES) {
+        let (mut taken, _) = std::mem::take(&mut self.complete_txns);
+        if let Some((open, bytes)) = self.open_txn.as_mut().filter(|(_, bytes)| *bytes >= MAX_BYTES) {
             let changes = std::mem::take(&mut open.changes);
             taken.push(RemoteTransaction { changes, ..*open });
             (open.is_continued, *bytes) = (true, 0);

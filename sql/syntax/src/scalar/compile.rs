@@ -94,7 +94,7 @@ pub struct Compiler<'a> {
     pub params: StatementInputs,
     /// The catalog for looking up sequences, and the sequence of each `nextval` call compiled for the current row.
     /// `None` if `nextval` is not allowed. The value of call number i is later passed in as input column i.
-    draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
+    nextval_sequences: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
 
@@ -121,20 +121,20 @@ fn is_comparison(expr: &Expr) -> bool {
 impl<'a> Compiler<'a> {
     /// Creates a compiler for expressions without columns.
     pub fn new(params: StatementInputs) -> Self {
-        Compiler { table: None, params, draws: None, depth: 0 }
+        Compiler { table: None, params, nextval_sequences: None, depth: 0 }
     }
     /// Creates a compiler for expressions that may call `nextval` but cannot refer to columns.
     pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
-        Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
+        Compiler { table: None, params, nextval_sequences: Some((catalog, Vec::new())), depth: 0 }
     }
     /// Returns the sequence of each `nextval` call compiled so far, and starts a new list for the next row.
     pub fn take_draws(&mut self) -> Vec<Sequence> {
-        self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
+        self.nextval_sequences.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
     }
     /// Compiles a `nextval` call on the sequence with this id. The caller fetches the value and passes it in as a
     /// column.
     pub fn draw(&mut self, sequence: u32) -> CompileResult {
-        let Some((catalog, draws)) = &mut self.draws else { return Err(CompileError::Unknown) };
+        let Some((catalog, draws)) = &mut self.nextval_sequences else { return Err(CompileError::Unknown) };
         let Some(sequence) = catalog.sequence(sequence) else {
             return Err(SqlError::undefined_table(&sequence.to_string()).into());
         };
@@ -144,12 +144,12 @@ impl<'a> Compiler<'a> {
     /// Creates a compiler for expressions over rows of `table`, which the statement calls `alias`.
     pub fn over(table: &'a TableDescriptor, alias: Option<String>, params: StatementInputs) -> Self {
         let alias = alias.unwrap_or_else(|| table.name.clone());
-        Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
+        Compiler { table: Some((table, alias)), params, nextval_sequences: None, depth: 0 }
     }
 
     /// Compiles an operand. Fails with `CompileError::Unknown` if its type needs the executor: a type that `Datum`
     /// holds only as opaque bytes, or an OID alias type such as `regclass`.
-    fn operand(&mut self, expr: &Expr) -> CompileResult {
+    fn compile_operand(&mut self, expr: &Expr) -> CompileResult {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;
         if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(CompileError::Unknown) }
@@ -161,53 +161,53 @@ impl<'a> Compiler<'a> {
             return Err(CompileError::Unknown);
         }
         self.depth += 1;
-        let compiled = self.any(expr);
+        let compiled = self.compile_node(expr);
         self.depth -= 1;
         compiled
     }
 
-    fn any(&mut self, expr: &Expr) -> CompileResult {
+    fn compile_node(&mut self, expr: &Expr) -> CompileResult {
         match expr {
             Expr::Nested(inner) => self.expr(inner),
-            Expr::Value(value) => self.value(&value.value),
-            Expr::Identifier(name) => self.column(None, name),
+            Expr::Value(value) => self.compile_value(&value.value),
+            Expr::Identifier(name) => self.compile_column(None, name),
             Expr::CompoundIdentifier(parts) => match parts.as_slice() {
-                [table, name] => self.column(Some(table), name),
+                [table, name] => self.compile_column(Some(table), name),
                 _ => Err(CompileError::Unknown),
             },
-            Expr::UnaryOp { op, expr } => self.unary(op, expr),
+            Expr::UnaryOp { op, expr } => self.compile_unary(op, expr),
             // sqlparser accepts `a < b < c`, which is a syntax error in PostgreSQL.
             Expr::BinaryOp { left, .. } if is_comparison(expr) && is_comparison(left) => Err(CompileError::Unknown),
-            Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
-            Expr::IsNull(input) => Ok(typed(self.is_null(input)?, PgType::Bool)),
-            Expr::IsNotNull(input) => Ok(typed(Scalar::Not(Box::new(self.is_null(input)?)), PgType::Bool)),
+            Expr::BinaryOp { left, op, right } => self.compile_binary(left, op, right),
+            Expr::IsNull(input) => Ok(typed(self.compile_is_null(input)?, PgType::Bool)),
+            Expr::IsNotNull(input) => Ok(typed(Scalar::Not(Box::new(self.compile_is_null(input)?)), PgType::Bool)),
             Expr::Between { expr, negated: false, low, high } => {
-                let above = self.binary(expr, &BinaryOperator::GtEq, low)?;
-                let below = self.binary(expr, &BinaryOperator::LtEq, high)?;
+                let above = self.compile_binary(expr, &BinaryOperator::GtEq, low)?;
+                let below = self.compile_binary(expr, &BinaryOperator::LtEq, high)?;
                 Ok(typed(Scalar::And(Box::new(above.scalar), Box::new(below.scalar)), PgType::Bool))
             }
             Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
                 let to = type_names::column_type(data_type).map_err(|_| CompileError::Unknown)?;
-                self.cast(expr, to)
+                self.compile_cast(expr, to)
             }
-            Expr::Function(function) => self.function(function),
+            Expr::Function(function) => self.compile_function(function),
             // If a CASE fails to compile, leave it to the executor rather than report the error. The error may be in a
             // branch that constant folding removes.
             Expr::Case { operand: None, conditions, else_result: Some(otherwise), .. } => {
-                self.case(conditions, otherwise).map_err(|_| CompileError::Unknown)
+                self.compile_case(conditions, otherwise).map_err(|_| CompileError::Unknown)
             }
             _ => Err(CompileError::Unknown),
         }
     }
 
     /// Compiles a CASE WHEN whose branches all have the same type, so that no common type has to be resolved.
-    fn case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> CompileResult {
+    fn compile_case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> CompileResult {
         let mut branches = Vec::with_capacity(conditions.len());
         for CaseWhen { condition, result } in conditions {
-            let condition = self.operand(condition)?;
-            branches.push((*self.condition(condition)?, self.operand(result)?));
+            let condition = self.compile_operand(condition)?;
+            branches.push((*self.coerce_to_boolean(condition)?, self.compile_operand(result)?));
         }
-        let TypedScalar { mut scalar, column_type } = self.operand(otherwise)?;
+        let TypedScalar { mut scalar, column_type } = self.compile_operand(otherwise)?;
         let is_uniform = branches.iter().all(|(_, result)| result.column_type == column_type);
         if !is_uniform || column_type.pg_type == PgType::Unknown || branches.len() > MAX_DEPTH - self.depth {
             return Err(CompileError::Unknown);
@@ -218,7 +218,7 @@ impl<'a> Compiler<'a> {
         // PostgreSQL evaluates constant operations such as `1 / $1` during planning, so they can fail even in a CASE
         // branch that is not taken. Leave such a CASE to the executor, which behaves the same way.
         let has_constant_call = scalar.any(&mut |part| matches!(part, Scalar::Call(..)) && part.is_constant());
-        if has_constant_call || self.draws.is_some() {
+        if has_constant_call || self.nextval_sequences.is_some() {
             Err(CompileError::Unknown)
         } else {
             Ok(typed(scalar, column_type))
@@ -226,7 +226,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles IS NULL. Refuses an untyped parameter, because IS NULL does not determine its type.
-    fn is_null(&mut self, input: &Expr) -> Result<Scalar, CompileError> {
+    fn compile_is_null(&mut self, input: &Expr) -> Result<Scalar, CompileError> {
         let TypedScalar { scalar, column_type } = self.expr(input)?;
         let is_untyped = matches!(scalar, Scalar::Param(_)) && column_type.pg_type == PgType::Unknown;
         if is_untyped { Err(CompileError::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
@@ -234,28 +234,28 @@ impl<'a> Compiler<'a> {
 
     /// Compiles an item of a select list. An untyped one becomes text.
     pub fn result(&mut self, expr: &Expr) -> CompileResult {
-        self.expected(expr, PgType::Text)
+        self.compile_as(expr, PgType::Text)
     }
 
     /// Compiles an expression for assignment to a column of type `to`. Fails with 42804 if that needs an explicit cast.
     pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, CompileError> {
-        let input = self.expected(expr, to.pg_type)?;
+        let input = self.compile_as(expr, to.pg_type)?;
         assignment(input, to, column)
     }
 
     /// Compiles an expression where type `to` is expected. An untyped parameter or literal gets that type.
-    fn expected(&mut self, expr: &Expr, to: PgType) -> CompileResult {
+    fn compile_as(&mut self, expr: &Expr, to: PgType) -> CompileResult {
         // Leave OID alias types (such as `regclass`) and domains to the executor. Only it can look up object names and
         // check all domain constraints.
         if to.is_named() || pg::types::is_domain(to.oid()) {
             return Err(CompileError::Unknown);
         }
         let input = self.expr(expr)?;
-        self.adopt(input, to)
+        self.coerce_unknown(input, to)
     }
 
     /// Gives the type `to` to an untyped parameter or literal.
-    fn adopt(&mut self, input: TypedScalar, to: PgType) -> CompileResult {
+    fn coerce_unknown(&mut self, input: TypedScalar, to: PgType) -> CompileResult {
         if input.column_type.pg_type != PgType::Unknown || to == PgType::Unknown {
             return Ok(input);
         }
@@ -287,17 +287,17 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    fn cast(&mut self, expr: &Expr, to: ColumnType) -> CompileResult {
+    fn compile_cast(&mut self, expr: &Expr, to: ColumnType) -> CompileResult {
         if !to.is_known() || to.pg_type.is_named() {
             return Err(CompileError::Unknown);
         }
-        let input = self.operand(expr)?;
-        cast(self.adopt(input, to.pg_type)?, to, CastContext::Explicit)
+        let input = self.compile_operand(expr)?;
+        cast(self.coerce_unknown(input, to.pg_type)?, to, CastContext::Explicit)
     }
 
-    fn value(&mut self, value: &Value) -> CompileResult {
+    fn compile_value(&mut self, value: &Value) -> CompileResult {
         Ok(match value {
-            Value::Number(digits, _) => number(digits)?,
+            Value::Number(digits, _) => compile_number(digits)?,
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => {
                 typed(Scalar::Literal(Datum::text(text.as_str())), PgType::Unknown)
             }
@@ -315,7 +315,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    fn column(&mut self, qualifier: Option<&Ident>, name: &Ident) -> CompileResult {
+    fn compile_column(&mut self, qualifier: Option<&Ident>, name: &Ident) -> CompileResult {
         let Some((table, alias)) = &self.table else { return Err(CompileError::Unknown) };
         if qualifier.is_some_and(|qualifier| folded(qualifier) != *alias) {
             return Err(CompileError::Unknown);
@@ -324,30 +324,30 @@ impl<'a> Compiler<'a> {
         Ok(typed(Scalar::Column(at), table.columns[at].column_type))
     }
 
-    fn unary(&mut self, op: &UnaryOperator, expr: &Expr) -> CompileResult {
+    fn compile_unary(&mut self, op: &UnaryOperator, expr: &Expr) -> CompileResult {
         // The sign belongs to the literal: -2147483648 is an integer.
         if let (UnaryOperator::Minus, Expr::Value(value)) = (op, expr)
             && let Value::Number(digits, _) = &value.value
         {
-            return number(&format!("-{digits}"));
+            return compile_number(&format!("-{digits}"));
         }
-        let input = self.operand(expr)?;
+        let input = self.compile_operand(expr)?;
         match op {
-            UnaryOperator::Not => Ok(typed(Scalar::Not(self.condition(input)?), PgType::Bool)),
-            UnaryOperator::Plus if input.column_type.pg_type.is_number() => self.operator("+", vec![input]),
-            UnaryOperator::Minus if input.column_type.pg_type.is_number() => self.operator("-", vec![input]),
+            UnaryOperator::Not => Ok(typed(Scalar::Not(self.coerce_to_boolean(input)?), PgType::Bool)),
+            UnaryOperator::Plus if input.column_type.pg_type.is_number() => self.compile_operator("+", vec![input]),
+            UnaryOperator::Minus if input.column_type.pg_type.is_number() => self.compile_operator("-", vec![input]),
             _ => Err(CompileError::Unknown),
         }
     }
 
-    fn condition(&mut self, input: TypedScalar) -> Result<Box<Scalar>, CompileError> {
-        let input = self.adopt(input, PgType::Bool)?;
+    fn coerce_to_boolean(&mut self, input: TypedScalar) -> Result<Box<Scalar>, CompileError> {
+        let input = self.coerce_unknown(input, PgType::Bool)?;
         if input.column_type.pg_type == PgType::Bool { Ok(Box::new(input.scalar)) } else { Err(CompileError::Unknown) }
     }
 
-    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
+    fn compile_binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
         use sqlparser::ast::BinaryOperator as B;
-        let (left, right) = (self.operand(left)?, self.operand(right)?);
+        let (left, right) = (self.compile_operand(left)?, self.compile_operand(right)?);
         // If one operand is NULL, PostgreSQL's constant folding may skip the other operand and so never raise its
         // errors. Leave such an expression to the executor.
         let drops = |null: &TypedScalar, other: &TypedScalar| {
@@ -365,8 +365,18 @@ impl<'a> Compiler<'a> {
             || types.contains(&PgType::Unknown)
             || all(|pg_type| pg_type.is_text() && pg_type != PgType::Bpchar);
         let (name, is_admitted) = match op {
-            B::And => return Ok(typed(Scalar::And(self.condition(left)?, self.condition(right)?), PgType::Bool)),
-            B::Or => return Ok(typed(Scalar::Or(self.condition(left)?, self.condition(right)?), PgType::Bool)),
+            B::And => {
+                return Ok(typed(
+                    Scalar::And(self.coerce_to_boolean(left)?, self.coerce_to_boolean(right)?),
+                    PgType::Bool,
+                ));
+            }
+            B::Or => {
+                return Ok(typed(
+                    Scalar::Or(self.coerce_to_boolean(left)?, self.coerce_to_boolean(right)?),
+                    PgType::Bool,
+                ));
+            }
             B::Plus => ("+", are_numbers),
             B::Minus => ("-", are_numbers),
             B::Multiply => ("*", are_numbers),
@@ -382,7 +392,7 @@ impl<'a> Compiler<'a> {
         };
         let is_admitted =
             is_admitted && (!all(PgType::is_text) || self.compares_bytes(name, &left.scalar, &right.scalar));
-        if is_admitted { self.operator(name, vec![left, right]) } else { Err(CompileError::Unknown) }
+        if is_admitted { self.compile_operator(name, vec![left, right]) } else { Err(CompileError::Unknown) }
     }
 
     /// Returns true if it is certain that no collation affects this comparison of two texts.
@@ -400,20 +410,20 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn operator(&mut self, name: &'static str, operands: Vec<TypedScalar>) -> CompileResult {
+    fn compile_operator(&mut self, name: &'static str, operands: Vec<TypedScalar>) -> CompileResult {
         let types = Vec::from_iter(operands.iter().map(|operand| operand.column_type.pg_type));
         let operator = Function::operator(name, &types).ok_or(CompileError::Unknown)?;
         let argument = |(operand, to): (TypedScalar, &ColumnType)| {
-            Ok(cast(self.adopt(operand, to.pg_type)?, *to, CastContext::Implicit)?.scalar)
+            Ok(cast(self.coerce_unknown(operand, to.pg_type)?, *to, CastContext::Implicit)?.scalar)
         };
         let arguments = operands.into_iter().zip(&operator.takes).map(argument).collect::<Result<_, CompileError>>()?;
-        call(operator, arguments)
+        build_call(operator, arguments)
     }
 
-    fn function(&mut self, function: &sqlparser::ast::Function) -> CompileResult {
+    fn compile_function(&mut self, function: &sqlparser::ast::Function) -> CompileResult {
         let [part] = function.name.0.as_slice() else { return Err(CompileError::Unknown) };
         let name = part.as_ident().map(folded).ok_or(CompileError::Unknown)?;
-        if let (Some((catalog, _)), Some(sequence)) = (&self.draws, next_value_of(function)) {
+        if let (Some((catalog, _)), Some(sequence)) = (&self.nextval_sequences, nextval_sequence_name(function)) {
             let id = oids::relation(catalog, &sequence)?;
             // If the relation is not a sequence, leave the error to the executor.
             let id = catalog.sequence(id).ok_or(CompileError::Unknown)?.id;
@@ -476,12 +486,12 @@ fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResu
     if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {
         return Ok(typed(input.scalar, to));
     }
-    call(Function::cast(from, to, context).ok_or(CompileError::Unknown)?, vec![input.scalar])
+    build_call(Function::cast(from, to, context).ok_or(CompileError::Unknown)?, vec![input.scalar])
 }
 
 /// Builds an operator or cast call, and evaluates it at once if it is constant. As in PostgreSQL, an error such as
 /// division by zero is then raised even if no row needs the value.
-fn call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
+fn build_call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
     let is_constant =
         function.is_immutable() && arguments.iter().all(|argument| matches!(argument, Scalar::Literal(_)));
     let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
@@ -500,7 +510,7 @@ fn param_index(name: &str) -> Result<usize, CompileError> {
 }
 
 /// Compiles a numeric literal. As in PostgreSQL, its type is the first of integer, bigint and numeric that can hold it.
-fn number(digits: &str) -> CompileResult {
+fn compile_number(digits: &str) -> CompileResult {
     if let Ok(value) = digits.parse::<i32>() {
         return Ok(typed(Scalar::Literal(Datum::Int4(value)), PgType::Int4));
     }
@@ -519,7 +529,7 @@ fn number(digits: &str) -> CompileResult {
 }
 
 /// The sequence's name in `nextval('name')` or `nextval('name'::regclass)`.
-fn next_value_of(function: &sqlparser::ast::Function) -> Option<String> {
+fn nextval_sequence_name(function: &sqlparser::ast::Function) -> Option<String> {
     let name = function.name.0.last()?.as_ident().map(folded)?;
     let FunctionArguments::List(list) = &function.args else { return None };
     let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = list.args.as_slice() else { return None };

@@ -95,8 +95,8 @@ impl Scalar {
                 one => function.call(&[one[0].eval(env)?], env)?,
             },
             Scalar::Fit(input, to) => to.fit(input.eval(env)?)?,
-            Scalar::And(left, right) => connect(left, right, false, env)?,
-            Scalar::Or(left, right) => connect(left, right, true, env)?,
+            Scalar::And(left, right) => eval_and_or(left, right, false, env)?,
+            Scalar::Or(left, right) => eval_and_or(left, right, true, env)?,
             Scalar::Not(input) => input.truth(env)?.map_or(Datum::Null, |truth| Datum::Bool(!truth)),
             Scalar::IsNull(input) => Datum::Bool(input.eval(env)?.is_null()),
             Scalar::Case(parts) => parts[if parts[0].truth(env)? == Some(true) { 1 } else { 2 }].eval(env)?,
@@ -146,7 +146,7 @@ impl Scalar {
 }
 
 /// Evaluates AND (`decisive` is false) or OR (`decisive` is true), with short-circuiting.
-fn connect(left: &Scalar, right: &Scalar, decisive: bool, env: &Env<'_>) -> SqlResult<Datum> {
+fn eval_and_or(left: &Scalar, right: &Scalar, decisive: bool, env: &Env<'_>) -> SqlResult<Datum> {
     let left = left.truth(env)?;
     if left == Some(decisive) {
         return Ok(Datum::Bool(decisive));

@@ -25,7 +25,7 @@ pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_shdepend");
     for (at, snapshot) in databases.iter().enumerate() {
         for (address, role, kind) in
-            uses(snapshot)?.into_iter().filter(|(address, ..)| at == 0 || address.class != PG_DATABASE)
+            role_dependencies(snapshot)?.into_iter().filter(|(address, ..)| at == 0 || address.class != PG_DATABASE)
         {
             rows.push(&[
                 (
@@ -49,7 +49,7 @@ pub fn rows(databases: &[Arc<CatalogSnapshot>]) -> SqlResult<SystemTable> {
 }
 
 /// Returns each object that uses a role, with the role and the letter of `deptype`.
-fn uses(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
+fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32, &'static str)>> {
     let roles = Vec::from_iter(
         snapshot.roles().iter().map(|role| role.oid).filter(|role| *role > catalog::role::LAST_SYSTEM_OID),
     );

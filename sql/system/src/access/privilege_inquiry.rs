@@ -33,7 +33,7 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
         _ if word.is_none() && !matches!(name, "pg_has_role" | "row_security_active") => return None,
         _ if arguments.iter().any(Datum::is_null) => Ok(None),
         "pg_has_role" => has_role(catalog, arguments).map(Some),
-        "row_security_active" => object(catalog, Class::Table, &arguments[0]).map(|found| {
+        "row_security_active" => resolve_object(catalog, Class::Table, &arguments[0]).map(|found| {
             let table = found.and_then(|found| catalog.by_id(pg::oids::id_of(found.oid)?));
             Some(table.is_some_and(|table| catalog.has_row_security(table, catalog.user())))
         }),
@@ -42,15 +42,15 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
     Some(answer.map(|answer| answer.map_or(Datum::Null, Datum::Bool)))
 }
 
-fn number(argument: &Datum) -> u32 {
+fn oid_argument(argument: &Datum) -> u32 {
     argument.as_i64().unwrap_or_default() as u32
 }
 
-fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32> {
+fn resolve_role(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32> {
     match argument {
         None => Ok(catalog.user()),
         Some(Datum::Text(name)) => roles::resolve_grantee(catalog, &RoleName::Named(name.as_str().to_owned())),
-        Some(oid) => Ok(number(oid)),
+        Some(oid) => Ok(oid_argument(oid)),
     }
 }
 
@@ -73,7 +73,7 @@ fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privi
 fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
     let (member, rest) = arguments.split_at(arguments.len() - 2);
-    let (member, role) = (role_of(catalog, member.first())?, role_of(catalog, rest.first())?);
+    let (member, role) = (resolve_role(catalog, member.first())?, resolve_role(catalog, rest.first())?);
     let requested = parse_privileges(&rest[1], |word| {
         [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|candidate| candidate.0 == word).map(|entry| entry.1)
     })?;
@@ -84,18 +84,19 @@ fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
 
 fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> SqlResult<Option<bool>> {
     let (role, rest) = arguments.split_at(arguments.len() - if word == "column" { 3 } else { 2 });
-    let role = role_of(catalog, role.first())?;
+    let role = resolve_role(catalog, role.first())?;
     // FlareDB has no grants on tablespaces, parameters and foreign servers.
     let Some(&(_, class)) = CLASSES.iter().find(|(candidate, _)| *candidate == word) else {
         return Ok(Some(catalog.roles().is_superuser(role)));
     };
-    let found = object(catalog, class, &rest[0])?;
+    let found = resolve_object(catalog, class, &rest[0])?;
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
     let requested =
         parse_privileges(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
     let Some(found) = found else {
         // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
-        let table = crate::table_of_internal_relation(catalog, number(&rest[0])).filter(|_| class == Class::Table);
+        let table =
+            crate::table_of_internal_relation(catalog, oid_argument(&rest[0])).filter(|_| class == Class::Table);
         let table = table.and_then(|oid| catalog.securable(oid));
         return Ok(table.map(|table| catalog.acts_as(role, catalog.protection(&table).owner)));
     };
@@ -130,17 +131,17 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
             // `information_schema` calls this function once for each column.
             let is_there = found.class != Class::Table
                 || column.as_i64() < Some(0)
-                || catalog.columns_of(&found).iter().any(|(candidate, _)| *candidate == number(column));
-            is_there.then(|| has_column(number(column)))
+                || catalog.columns_of(&found).iter().any(|(candidate, _)| *candidate == oid_argument(column));
+            is_there.then(|| has_column(oid_argument(column)))
         }
         _ => Some(has(catalog.held(role, &found))),
     })
 }
 
 /// Resolves a name or oid argument to an object.
-fn object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResult<Option<Securable>> {
+fn resolve_object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResult<Option<Securable>> {
     let Datum::Text(name) = argument else {
-        let oid = number(argument);
+        let oid = oid_argument(argument);
         let temporary = || oids::temporary_schemas(catalog).into_iter().find(|schema| oids::temporary(schema) == oid);
         return Ok(match class {
             Class::Database => catalog

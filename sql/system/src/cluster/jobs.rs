@@ -11,13 +11,13 @@ use proto::wire::{JobKind, JobState, JobStatus, ListJobsRequest, gateway_request
 use table::codec::key_text::HIDDEN;
 
 use super::{
-    rows::{number, table_at},
-    sessions::time,
+    rows::{int_datum, table_containing_key},
+    sessions::timestamp_datum,
 };
 
 /// Adds a row for each background job of the nodes that answer. A job's error message may contain a key or a value,
 /// so only those who may read the job's whole table see it.
-pub(super) async fn fetch(
+pub(super) async fn add_job_rows(
     rows: &mut SystemTable,
     client: &kv::Client,
     catalog: &CatalogSnapshot,
@@ -25,16 +25,16 @@ pub(super) async fn fetch(
 ) -> SqlResult<()> {
     for gateway in client.ask_gateways(Body::ListJobs(ListJobsRequest {})).await? {
         for status in &gateway.jobs {
-            let table = table_at(tables, &status.key);
+            let table = table_containing_key(tables, &status.key);
             let sees_errors =
                 catalog.is_superuser() || table.is_some_and(|table| catalog.has_whole(table, acl::SELECT));
-            job(rows, status, table, sees_errors);
+            add_job_row(rows, status, table, sees_errors);
         }
     }
     Ok(())
 }
 
-fn job(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_errors: bool) {
+fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_errors: bool) {
     let (kind, unit) = match job.kind() {
         JobKind::DroppedData => ("dropped data", "ranges"),
         JobKind::OldVersions => ("old versions", "regions"),
@@ -51,19 +51,19 @@ fn job(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_erro
     };
     let last_error = if sees_errors { &job.last_error } else { HIDDEN };
     rows.push(&[
-        ("store_id", number(job.store_id)),
-        ("job_id", number(job.id)),
+        ("store_id", int_datum(job.store_id)),
+        ("job_id", int_datum(job.id)),
         ("kind", text(kind)),
         ("table_schema", table.map_or(Datum::Null, |table| text(&table.schema))),
         ("table_name", table.map_or(Datum::Null, |table| text(&table.name))),
         ("state", text(state)),
-        ("done", number(job.done)),
-        ("total", if job.total == 0 { Datum::Null } else { number(job.total) }),
+        ("done", int_datum(job.done)),
+        ("total", if job.total == 0 { Datum::Null } else { int_datum(job.total) }),
         ("unit", text(unit)),
-        ("batches", number(job.batches)),
-        ("failures", number(job.failures)),
+        ("batches", int_datum(job.batches)),
+        ("failures", int_datum(job.failures)),
         ("last_error", if job.last_error.is_empty() { Datum::Null } else { text(last_error) }),
-        ("started", time(job.started_us)),
-        ("finished", time(job.finished_us)),
+        ("started", timestamp_datum(job.started_us)),
+        ("finished", timestamp_datum(job.finished_us)),
     ]);
 }

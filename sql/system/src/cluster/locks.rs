@@ -16,11 +16,11 @@ use proto::{
 use table::codec::Xmin;
 
 use super::{
-    rows::{number, pretty, table_at},
+    rows::{format_key, int_datum, table_containing_key},
     sessions::LockOwners,
 };
 
-fn mode(lock: &RowLockStatus) -> &'static str {
+fn mode_name(lock: &RowLockStatus) -> &'static str {
     match lock.mode() {
         RowLockMode::Probe | RowLockMode::KeyShare => "FOR KEY SHARE",
         RowLockMode::Share => "FOR SHARE",
@@ -29,12 +29,12 @@ fn mode(lock: &RowLockStatus) -> &'static str {
     }
 }
 
-fn name(transaction: u64) -> String {
+fn transaction_label(transaction: u64) -> String {
     Timestamp(transaction).to_string()
 }
 
 /// Adds the row of `flaredb.locks` for a row lock that is held or awaited.
-pub(super) fn lock(
+pub(super) fn add_row_lock(
     rows: &mut SystemTable,
     store: StoreId,
     lock: &RowLockStatus,
@@ -44,24 +44,24 @@ pub(super) fn lock(
 ) {
     let table = match table_of_queue(&lock.key) {
         Some(id) => tables.iter().find(|table| table.id == id),
-        None => table_at(tables, &lock.key),
+        None => table_containing_key(tables, &lock.key),
     };
     let table_field = |field: fn(&Table) -> &str| table.map_or(Datum::Null, |table| text(field(table)));
     let row = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
         (Some(Name::One(key)), _) => text(format!("advisory lock {key}")),
         (Some(Name::Two(first, second)), _) => text(format!("advisory lock {first}, {second}")),
         (None, Some(_)) => text("table lock"),
-        (None, None) => pretty(catalog, tables, &lock.key),
+        (None, None) => format_key(catalog, tables, &lock.key),
     };
-    let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| name(*holder)).collect();
+    let waits_for: Vec<String> = lock.waits_for.iter().map(|holder| transaction_label(*holder)).collect();
     rows.push(&[
-        ("transaction", text(name(lock.owner))),
+        ("transaction", text(transaction_label(lock.owner))),
         ("pid", owners.pid(lock.owner)),
-        ("store_id", number(store.0)),
+        ("store_id", int_datum(store.0)),
         ("table_schema", table_field(|table| &table.schema)),
         ("table_name", table_field(|table| &table.name)),
         ("row", row),
-        ("mode", text(mode(lock))),
+        ("mode", text(mode_name(lock))),
         ("granted", truth(lock.granted)),
         ("waits_for", if waits_for.is_empty() { Datum::Null } else { text(waits_for.join(", ")) }),
         ("statement", text(String::from_utf8_lossy(&lock.label))),
@@ -69,15 +69,15 @@ pub(super) fn lock(
 }
 
 /// Adds the row of `flaredb.locks` for a DEFERRABLE transaction that waits for a safe snapshot.
-pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &SessionStatus) {
-    let waits_for = Vec::from_iter(session.safe_snapshot_blockers.iter().map(|blocker| name(*blocker)));
+pub(super) fn add_safe_snapshot_wait(rows: &mut SystemTable, store: StoreId, session: &SessionStatus) {
+    let waits_for = Vec::from_iter(session.safe_snapshot_blockers.iter().map(|blocker| transaction_label(*blocker)));
     if waits_for.is_empty() {
         return;
     }
     rows.push(&[
-        ("transaction", text(name(session.transaction))),
+        ("transaction", text(transaction_label(session.transaction))),
         ("pid", int4(session.pid as i32)),
-        ("store_id", number(store.0)),
+        ("store_id", int_datum(store.0)),
         ("row", text("safe snapshot")),
         ("mode", text("DEFERRABLE")),
         ("granted", truth(false)),
@@ -87,15 +87,15 @@ pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &Se
 }
 
 /// Adds the row of `pg_locks` for an advisory lock.
-fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &LockOwners) {
+fn add_pg_advisory_lock(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &LockOwners) {
     let (class, object, kind) = locked.ids();
     rows.push(&[
         ("locktype", text("advisory")),
-        ("database", owners.database_of(lock.owner)),
+        ("database", owners.database_of_txn(lock.owner)),
         ("classid", oid(class)),
         ("objid", oid(object)),
         ("objsubid", int2(kind)),
-        ("virtualtransaction", text(name(lock.owner))),
+        ("virtualtransaction", text(transaction_label(lock.owner))),
         ("pid", owners.pid(lock.owner)),
         ("mode", text(if lock.mode() == RowLockMode::Share { "ShareLock" } else { "ExclusiveLock" })),
         ("granted", truth(lock.granted)),
@@ -104,7 +104,12 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
 }
 
 /// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
-pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, owners: &LockOwners) {
+pub(super) fn add_pg_table_lock(
+    rows: &mut SystemTable,
+    used: &TableUse,
+    catalog: &CatalogSnapshot,
+    owners: &LockOwners,
+) {
     let relation_oid = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
     // A lock for reading or writing a table also protects the table's indexes.
@@ -114,7 +119,7 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
             std::iter::once(relation_oid).chain(indexes.map(|(index, _)| index)).map(|relation| (mode, relation)),
         )
     };
-    let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
+    let transaction = if used.transaction == 0 { Datum::Null } else { text(transaction_label(used.transaction)) };
     for (mode, relation) in Modes::from_bits(used.modes as u8).iter().flat_map(relations) {
         rows.push(&[
             ("locktype", text("relation")),
@@ -131,13 +136,13 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
 }
 
 /// Returns whether a lock is on a row or an index entry, and not the queue of a table lock or an advisory lock.
-fn is_on_row(lock: &RowLockStatus) -> bool {
+fn is_row_lock(lock: &RowLockStatus) -> bool {
     Name::of_queue(&lock.key).is_none() && table_of_queue(&lock.key).is_none()
 }
 
 /// Adds the rows of `pg_locks` for transactions. Each one locks its own virtual id, and its id once it writes or locks
 /// rows. A wait for a row is shown as a wait for the id of the transaction that holds the row.
-pub(super) fn pg_transaction_locks(
+pub(super) fn add_pg_transaction_locks(
     rows: &mut SystemTable,
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
@@ -150,7 +155,7 @@ pub(super) fn pg_transaction_locks(
             open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
         text(assigned_id.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
-    let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_on_row(lock));
+    let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_row_lock(lock));
     let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));
     let writes = |used: &&TableUse| !used.waits && Modes::from_bits(used.modes as u8).cover(Mode::RowExclusive);
     writers.extend(uses.iter().filter(writes).map(|used| used.transaction));
@@ -162,14 +167,14 @@ pub(super) fn pg_transaction_locks(
             rows.push(&[
                 ("locktype", text(kind)),
                 (kind, id),
-                ("virtualtransaction", text(name(session.transaction))),
+                ("virtualtransaction", text(transaction_label(session.transaction))),
                 ("pid", int4(session.pid as i32)),
                 ("mode", text(if granted { "ExclusiveLock" } else { "ShareLock" })),
                 ("granted", truth(granted)),
                 ("fastpath", truth(kind == "virtualxid")),
             ]);
         };
-        push("virtualxid", text(name(session.transaction)), true);
+        push("virtualxid", text(transaction_label(session.transaction)), true);
         if assigned(session).is_some() || writers.contains(&session.transaction) {
             push("transactionid", id_of(session.transaction), true);
         }
@@ -181,7 +186,7 @@ pub(super) fn pg_transaction_locks(
 
 /// Adds the row of `pg_locks` for an advisory lock or an awaited row lock. As in PostgreSQL, the row locks that a
 /// transaction holds are not listed, and the `tuple` row of a waiter stands for its place in the queue.
-pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &LockOwners) {
+pub(super) fn add_pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &LockOwners) {
     /// Returns the `pg_locks.mode` of a row lock. PostgreSQL shows row locks under the names of table lock modes.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {
@@ -192,17 +197,17 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
         }
     }
     if let Some(name) = Name::of_queue(&lock.key) {
-        return advisory(rows, lock, name, owners);
+        return add_pg_advisory_lock(rows, lock, name, owners);
     }
-    if lock.granted || !is_on_row(lock) {
+    if lock.granted || !is_row_lock(lock) {
         return;
     }
-    let relation = table_at(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
+    let relation = table_containing_key(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));
     rows.push(&[
         ("locktype", text("tuple")),
-        ("database", owners.database_of(lock.owner)),
+        ("database", owners.database_of_txn(lock.owner)),
         ("relation", relation),
-        ("virtualtransaction", text(name(lock.owner))),
+        ("virtualtransaction", text(transaction_label(lock.owner))),
         ("pid", owners.pid(lock.owner)),
         ("mode", text(tuple_mode(lock.mode()))),
         ("granted", truth(!lock.waits_for.is_empty())),

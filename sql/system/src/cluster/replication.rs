@@ -20,16 +20,16 @@ use replication::{
 
 use super::{
     View,
-    rows::number,
-    sessions::{client_columns, sees, time},
+    rows::int_datum,
+    sessions::{can_see_activity, client_columns, timestamp_datum},
 };
 
-fn position(lsn: u64) -> Datum {
+fn lsn_datum(lsn: u64) -> Datum {
     if lsn == 0 { Datum::Null } else { text(Lsn(lsn).to_string()) }
 }
 
 /// Adds a row for each slot to one of the two views about slots.
-pub(super) async fn slots(
+pub(super) async fn add_slot_rows(
     rows: &mut SystemTable,
     view: View,
     client: &kv::Client,
@@ -38,13 +38,13 @@ pub(super) async fn slots(
     for status in statuses(client, catalog).await? {
         match view {
             View::SlotStatistics => statistics(rows, &status.record),
-            _ => slot(rows, &status),
+            _ => add_slot_row(rows, &status),
         }
     }
     Ok(())
 }
 
-fn slot(rows: &mut SystemTable, status: &SlotStatus) {
+fn add_slot_row(rows: &mut SystemTable, status: &SlotStatus) {
     let slot = &status.record;
     rows.push(&[
         ("slot_name", text(&slot.name)),
@@ -55,8 +55,8 @@ fn slot(rows: &mut SystemTable, status: &SlotStatus) {
         ("temporary", truth(slot.is_temporary)),
         ("active", truth(status.active_pid.is_some())),
         ("active_pid", status.active_pid.map_or(Datum::Null, |pid| int4(pid as i32))),
-        ("restart_lsn", if status.is_lost { Datum::Null } else { position(slot.restart_lsn().0) }),
-        ("confirmed_flush_lsn", position(slot.confirmed)),
+        ("restart_lsn", if status.is_lost { Datum::Null } else { lsn_datum(slot.restart_lsn().0) }),
+        ("confirmed_flush_lsn", lsn_datum(slot.confirmed)),
         ("wal_status", text(if status.is_lost { "lost" } else { "reserved" })),
         ("two_phase", truth(false)),
     ]);
@@ -66,17 +66,21 @@ fn slot(rows: &mut SystemTable, status: &SlotStatus) {
 pub fn statistics(rows: &mut SystemTable, slot: &Slot) {
     rows.push(&[
         ("slot_name", text(&slot.name)),
-        ("stream_txns", number(0)),
-        ("stream_count", number(0)),
-        ("stream_bytes", number(0)),
-        ("total_txns", number(slot.transactions)),
-        ("total_bytes", number(slot.bytes)),
-        ("stats_reset", time(slot.statistics_reset_us)),
+        ("stream_txns", int_datum(0)),
+        ("stream_count", int_datum(0)),
+        ("stream_bytes", int_datum(0)),
+        ("total_txns", int_datum(slot.transactions)),
+        ("total_bytes", int_datum(slot.bytes)),
+        ("stats_reset", timestamp_datum(slot.statistics_reset_us)),
     ]);
 }
 
 /// Adds a row for each replication connection. Only members of `pg_read_all_stats` see its progress.
-pub(super) async fn senders(rows: &mut SystemTable, client: &kv::Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+pub(super) async fn add_sender_rows(
+    rows: &mut SystemTable,
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<()> {
     let gateways = client.gateways().await?;
     for session in gateways.iter().flat_map(|(_, gateway)| &gateway.sessions).filter(|session| session.is_walsender) {
         rows.push(&[
@@ -85,17 +89,17 @@ pub(super) async fn senders(rows: &mut SystemTable, client: &kv::Client, catalog
             ("usename", text(&session.user)),
             ("application_name", text(&session.application_name)),
         ]);
-        if sees(catalog, session) {
+        if can_see_activity(catalog, session) {
             rows.amend(&client_columns(session));
         }
         if catalog.acts_as(catalog.user(), READ_ALL_STATS) {
-            progress(rows, session.sender);
+            set_sender_progress(rows, session.sender);
         }
     }
     Ok(())
 }
 
-fn progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
+fn set_sender_progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
     let state = sender.map_or("startup", |sender| if sender.is_streaming { "streaming" } else { "catchup" });
     let sender = sender.unwrap_or_default();
     // As in PostgreSQL, a client that has reported every message has no lag.
@@ -105,15 +109,15 @@ fn progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
     };
     rows.amend(&[
         ("state", text(state)),
-        ("sent_lsn", position(sender.sent)),
-        ("write_lsn", position(sender.written)),
-        ("flush_lsn", position(sender.flushed)),
-        ("replay_lsn", position(sender.applied)),
+        ("sent_lsn", lsn_datum(sender.sent)),
+        ("write_lsn", lsn_datum(sender.written)),
+        ("flush_lsn", lsn_datum(sender.flushed)),
+        ("replay_lsn", lsn_datum(sender.applied)),
         ("write_lag", lag(sender.written)),
         ("flush_lag", lag(sender.flushed)),
         ("replay_lag", lag(sender.applied)),
         ("sync_priority", int4(0)),
         ("sync_state", text("async")),
-        ("reply_time", time(sender.reply_us)),
+        ("reply_time", timestamp_datum(sender.reply_us)),
     ]);
 }

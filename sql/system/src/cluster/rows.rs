@@ -24,12 +24,12 @@ use super::{
 /// Number of regions fetched from PD per request.
 const PAGE: u32 = 1_000;
 
-pub(super) fn number(value: u64) -> Datum {
+pub(super) fn int_datum(value: u64) -> Datum {
     Datum::Int8(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn optional(value: Option<u64>) -> Datum {
-    value.map_or(Datum::Null, number)
+fn int_or_null(value: Option<u64>) -> Datum {
+    value.map_or(Datum::Null, int_datum)
 }
 
 /// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
@@ -52,27 +52,27 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let operators = pd.operators(false).await?;
             let busy: BTreeMap<u64, u64> = operators.iter().map(|op| (op.region_id, op.id)).collect();
             for status in all_regions(pd).await? {
-                region(&mut rows, &status, catalog, tables, &busy);
+                add_region_row(&mut rows, &status, catalog, tables, &busy);
             }
         }
-        View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
-        View::Placement => placement(&mut rows, catalog, pd).await?,
-        View::Stores => stores(&mut rows, pd).await?,
-        View::Operators => operators(&mut rows, pd).await?,
+        View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| add_peer_rows(&mut rows, status)),
+        View::Placement => add_placement_rows(&mut rows, catalog, pd).await?,
+        View::Stores => add_store_rows(&mut rows, pd).await?,
+        View::Operators => add_operator_rows(&mut rows, pd).await?,
         View::Statements => {
             let all = gateway::statement_statistics::fetch(client).await?;
-            all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
+            all.iter().for_each(|status| super::statements::add_statement_row(&mut rows, catalog, status));
         }
         View::ReplicationSlots | View::SlotStatistics => {
-            super::replication::slots(&mut rows, view, client, catalog).await?
+            super::replication::add_slot_rows(&mut rows, view, client, catalog).await?
         }
-        View::Senders => super::replication::senders(&mut rows, client, catalog).await?,
-        View::NamespaceGrants => namespace_grants(&mut rows, catalog.roles()),
-        View::Subscriptions => super::subscriptions::subscriptions(&mut rows, client, catalog).await?,
-        View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
+        View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
+        View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
+        View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
+        View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
-                sessions::progress(&mut rows, catalog, session, view);
+                sessions::add_progress_row(&mut rows, catalog, session, view);
             }
         }
         View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {
@@ -82,28 +82,30 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                 sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
                 uses.extend(gateway.uses);
             }
-            let owners = LockOwners::of(&sessions);
+            let owners = LockOwners::from_sessions(&sessions);
             match view {
                 View::Locks => {
-                    locks
+                    locks.iter().for_each(|(store, lock)| {
+                        locks::add_row_lock(&mut rows, *store, lock, catalog, tables, &owners)
+                    });
+                    sessions
                         .iter()
-                        .for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, catalog, tables, &owners));
-                    sessions.iter().for_each(|(store, session)| locks::safe_snapshot(&mut rows, *store, session));
+                        .for_each(|(store, session)| locks::add_safe_snapshot_wait(&mut rows, *store, session));
                 }
                 View::PgLocks => {
-                    locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
-                    uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog, &owners));
-                    locks::pg_transaction_locks(&mut rows, &sessions, &locks, &uses);
+                    locks.iter().for_each(|(_, lock)| locks::add_pg_lock(&mut rows, lock, tables, &owners));
+                    uses.iter().for_each(|used| locks::add_pg_table_lock(&mut rows, used, catalog, &owners));
+                    locks::add_pg_transaction_locks(&mut rows, &sessions, &locks, &uses);
                 }
-                View::Transactions => sessions::transactions(&mut rows, &sessions, &locks),
-                _ => sessions::activity(&mut rows, catalog, &sessions, &locks),
+                View::Transactions => sessions::add_transaction_rows(&mut rows, &sessions, &locks),
+                _ => sessions::add_activity_rows(&mut rows, catalog, &sessions, &locks),
             }
         }
     }
     Ok(rows)
 }
 
-fn namespace_grants(rows: &mut SystemTable, roles: &catalog::Roles) {
+fn add_namespace_grant_rows(rows: &mut SystemTable, roles: &catalog::Roles) {
     for grant in &roles.namespace_grants {
         rows.push(&[
             ("namespace", text(&grant.namespace)),
@@ -133,7 +135,7 @@ fn hex(key: &[u8]) -> String {
 }
 
 /// Returns the table whose key range contains `key`.
-pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
+pub(super) fn table_containing_key<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
     let head: [u8; 8] = key.get(..8)?.try_into().ok()?;
     let (space, storage) = head.split_at(4);
     let word = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap_or_default());
@@ -142,8 +144,8 @@ pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table>
 }
 
 /// Formats a key as its columns' values, if the current user may read them.
-pub(super) fn pretty(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]) -> Datum {
-    match table_at(tables, key) {
+pub(super) fn format_key(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]) -> Datum {
+    match table_containing_key(tables, key) {
         Some(table) if key.len() <= keyspace::PREFIX_LEN => text(format!("start of {}", table.shown_name())),
         Some(table) if is_readable(catalog, table, key) => text(shown_border(table, key)),
         Some(_) => text(HIDDEN),
@@ -151,7 +153,7 @@ pub(super) fn pretty(catalog: &CatalogSnapshot, tables: &[Table], key: &[u8]) ->
     }
 }
 
-fn region(
+fn add_region_row(
     rows: &mut SystemTable,
     status: &RegionStatus,
     catalog: &CatalogSnapshot,
@@ -161,7 +163,7 @@ fn region(
     let region = status.region.clone().unwrap_or_default();
     let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
     let load = status.load.unwrap_or_default();
-    let table = table_at(tables, &range.start_key);
+    let table = table_containing_key(tables, &range.start_key);
     // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
     let inside = |t: &&Table| keyspace::table_range(keyspace::SQL_KEYSPACE, t.storage_id).intersect(&whole).is_some();
@@ -173,28 +175,29 @@ fn region(
         let secondary = index_name(t, &range.start_key).map(str::to_owned);
         secondary.or_else(|| t.primary_key.clone())
     });
-    let visible = |key: &[u8]| text(hex(visible_part(catalog, table_at(tables, key).map(|table| &**table), key)));
+    let visible =
+        |key: &[u8]| text(hex(visible_part(catalog, table_containing_key(tables, key).map(|table| &**table), key)));
     rows.push(&[
-        ("region_id", number(region.id)),
+        ("region_id", int_datum(region.id)),
         ("start_key", visible(&range.start_key)),
         ("end_key", visible(&range.end_key)),
         ("table_schema", table.map_or(Datum::Null, |t| text(&t.schema))),
         ("table_name", table.map_or(Datum::Null, |t| text(&t.name))),
         ("table_names", text(names.join(","))),
         ("index_name", index.map_or(Datum::Null, text)),
-        ("start_pretty", pretty(catalog, tables, &range.start_key)),
-        ("end_pretty", pretty(catalog, tables, &range.end_key)),
-        ("conf_version", number(epoch.conf_ver)),
-        ("version", number(epoch.version)),
-        ("leader_store", optional(status.leader.map(|l| l.store_id))),
-        ("term", number(status.term)),
-        ("applied_index", number(status.applied_index)),
-        ("committed_index", number(status.committed_index)),
-        ("approximate_bytes", number(status.approximate_bytes)),
-        ("approximate_rows", number(status.approximate_keys)),
-        ("reads_per_s", number(load.reads_per_s)),
-        ("writes_per_s", number(load.writes_per_s)),
-        ("operator_id", optional(busy.get(&region.id).copied())),
+        ("start_pretty", format_key(catalog, tables, &range.start_key)),
+        ("end_pretty", format_key(catalog, tables, &range.end_key)),
+        ("conf_version", int_datum(epoch.conf_ver)),
+        ("version", int_datum(epoch.version)),
+        ("leader_store", int_or_null(status.leader.map(|l| l.store_id))),
+        ("term", int_datum(status.term)),
+        ("applied_index", int_datum(status.applied_index)),
+        ("committed_index", int_datum(status.committed_index)),
+        ("approximate_bytes", int_datum(status.approximate_bytes)),
+        ("approximate_rows", int_datum(status.approximate_keys)),
+        ("reads_per_s", int_datum(load.reads_per_s)),
+        ("writes_per_s", int_datum(load.writes_per_s)),
+        ("operator_id", int_or_null(busy.get(&region.id).copied())),
         ("violations", text_or_null(&violations.join("; "))),
     ]);
     rows.amend(&policy_columns(&policy.unwrap_or_default()));
@@ -213,7 +216,11 @@ fn policy_columns(policy: &PlacementPolicy) -> [(&'static str, Datum); 3] {
     ]
 }
 
-async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+async fn add_placement_rows(
+    rows: &mut SystemTable,
+    catalog: &CatalogSnapshot,
+    pd: &dyn kv::Pd,
+) -> Result<(), SqlError> {
     let mut push = |scope: &str, table: Option<&Table>, policy: &PlacementPolicy| {
         rows.push(&[
             ("scope", text(scope)),
@@ -236,7 +243,7 @@ async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn k
     Ok(())
 }
 
-fn peers(rows: &mut SystemTable, status: &RegionStatus) {
+fn add_peer_rows(rows: &mut SystemTable, status: &RegionStatus) {
     for peer in status.region.iter().flat_map(|r| &r.peers) {
         let leads = status.leader.is_some_and(|l| l.id == peer.id);
         let progress = status.progress.iter().find(|p| p.peer_id == peer.id);
@@ -248,19 +255,19 @@ fn peers(rows: &mut SystemTable, status: &RegionStatus) {
         };
         let behind = progress.map(|p| status.committed_index.saturating_sub(p.matched));
         rows.push(&[
-            ("region_id", number(status.region.as_ref().map_or(0, |r| r.id))),
-            ("peer_id", number(peer.id)),
-            ("store_id", number(peer.store_id)),
+            ("region_id", int_datum(status.region.as_ref().map_or(0, |r| r.id))),
+            ("peer_id", int_datum(peer.id)),
+            ("store_id", int_datum(peer.store_id)),
             ("role", text(role)),
             ("is_leader", truth(leads)),
             ("is_active", if leads { truth(true) } else { progress.map_or(Datum::Null, |p| truth(p.active)) }),
-            ("entries_behind", if leads { number(0) } else { optional(behind) }),
+            ("entries_behind", if leads { int_datum(0) } else { int_or_null(behind) }),
             ("needs_snapshot", truth(progress.is_some_and(|p| p.needs_snapshot))),
         ]);
     }
 }
 
-async fn stores(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+async fn add_store_rows(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
     for status in pd.stores().await? {
         let store = status.store.unwrap_or_default();
         let load = status.load.unwrap_or_default();
@@ -268,38 +275,38 @@ async fn stores(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError>
         let labels: BTreeMap<_, _> = store.labels.iter().collect();
         let labels: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         rows.push(&[
-            ("store_id", number(store.id)),
+            ("store_id", int_datum(store.id)),
             ("address", text(&store.address)),
             ("sql_address", text(&store.sql_address)),
             ("http_address", text(&store.http_address)),
             ("state", text(state.trim_start_matches("STORE_STATE_").to_lowercase())),
             ("labels", text(labels.join(","))),
-            ("replicas", number(status.regions)),
-            ("leaders", number(status.leaders)),
-            ("capacity_bytes", number(status.capacity_bytes)),
-            ("available_bytes", number(status.available_bytes)),
-            ("silent_ms", number(status.silent_ms)),
-            ("reads_per_s", number(load.reads_per_s)),
-            ("writes_per_s", number(load.writes_per_s)),
+            ("replicas", int_datum(status.regions)),
+            ("leaders", int_datum(status.leaders)),
+            ("capacity_bytes", int_datum(status.capacity_bytes)),
+            ("available_bytes", int_datum(status.available_bytes)),
+            ("silent_ms", int_datum(status.silent_ms)),
+            ("reads_per_s", int_datum(load.reads_per_s)),
+            ("writes_per_s", int_datum(load.writes_per_s)),
         ]);
     }
     Ok(())
 }
 
-async fn operators(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+async fn add_operator_rows(rows: &mut SystemTable, pd: &dyn kv::Pd) -> Result<(), SqlError> {
     for op in pd.operators(true).await? {
         let state = OperatorState::try_from(op.state).unwrap_or(OperatorState::Running).as_str_name();
         rows.push(&[
-            ("operator_id", number(op.id)),
-            ("region_id", number(op.region_id)),
+            ("operator_id", int_datum(op.id)),
+            ("region_id", int_datum(op.region_id)),
             ("rule", text(&op.rule)),
             ("state", text(state.trim_start_matches("OPERATOR_STATE_").to_lowercase())),
             ("reason", text(&op.reason)),
             ("steps", text(op.steps.join("; "))),
-            ("steps_done", number(u64::from(op.done))),
+            ("steps_done", int_datum(u64::from(op.done))),
             ("outcome", text(&op.outcome)),
-            ("age_ms", number(op.age_ms)),
-            ("ran_ms", number(op.ran_ms)),
+            ("age_ms", int_datum(op.age_ms)),
+            ("ran_ms", int_datum(op.ran_ms)),
         ]);
     }
     Ok(())

@@ -16,7 +16,7 @@ use proto::{
     wire::{AdmissionWait, Progress, RowLockStatus, SessionState, SessionStatus},
 };
 
-use super::{View, rows::number};
+use super::{View, rows::int_datum};
 
 /// The sessions to which locks belong.
 pub(super) struct LockOwners {
@@ -27,7 +27,7 @@ pub(super) struct LockOwners {
 }
 
 impl LockOwners {
-    pub(super) fn of(sessions: &[(StoreId, SessionStatus)]) -> Self {
+    pub(super) fn from_sessions(sessions: &[(StoreId, SessionStatus)]) -> Self {
         let names = |session: &SessionStatus| {
             let pid = session.pid;
             [session.transaction, session.advisory_owner].map(|owner| (owner, pid))
@@ -50,16 +50,16 @@ impl LockOwners {
     }
 
     /// Like [`LockOwners::database`], for the session that runs `transaction`.
-    pub(super) fn database_of(&self, transaction: u64) -> Datum {
+    pub(super) fn database_of_txn(&self, transaction: u64) -> Datum {
         self.pids.get(&transaction).map_or(Datum::Null, |pid| self.database(*pid))
     }
 }
 
-pub(super) fn time(us: u64) -> Datum {
+pub(super) fn timestamp_datum(us: u64) -> Datum {
     if us == 0 { Datum::Null } else { Datum::TimestampTz(us as i64) }
 }
 
-fn state(session: &SessionStatus) -> Datum {
+fn state_datum(session: &SessionStatus) -> Datum {
     text(match session.state() {
         SessionState::Idle => "idle",
         SessionState::Active => "active",
@@ -76,13 +76,13 @@ fn backend_type(session: &SessionStatus) -> &'static str {
     }
 }
 
-fn query(session: &SessionStatus) -> Datum {
+fn query_datum(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
 
 /// Adds the rows of `pg_stat_activity`. Without `pg_read_all_stats`, a user sees only the identifying columns of other
 /// roles' sessions.
-pub(super) fn activity(
+pub(super) fn add_activity_rows(
     rows: &mut SystemTable,
     catalog: &CatalogSnapshot,
     sessions: &[(StoreId, SessionStatus)],
@@ -110,18 +110,18 @@ pub(super) fn activity(
             ("application_name", text(&session.application_name)),
         ];
         let private = [
-            ("xact_start", time(session.transaction_started_us)),
-            ("query_start", time(session.query_started_us)),
-            ("state_change", time(session.state_changed_us)),
+            ("xact_start", timestamp_datum(session.transaction_started_us)),
+            ("query_start", timestamp_datum(session.query_started_us)),
+            ("state_change", timestamp_datum(session.state_changed_us)),
             ("wait_event_type", wait_event.map_or(Datum::Null, |(kind, _)| text(kind))),
             ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
-            ("state", state(session)),
-            ("query", query(session)),
+            ("state", state_datum(session)),
+            ("query", query_datum(session)),
             ("backend_type", text(backend_type(session))),
         ];
         let private = [&client_columns(session)[..], &private[..]].concat();
         let hidden = [("query", text("<insufficient privilege>"))];
-        rows.push(&[&public[..], if sees(catalog, session) { &private[..] } else { &hidden[..] }].concat());
+        rows.push(&[&public[..], if can_see_activity(catalog, session) { &private[..] } else { &hidden[..] }].concat());
     }
 }
 
@@ -131,18 +131,18 @@ pub(super) fn client_columns(session: &SessionStatus) -> [(&'static str, Datum);
     [
         ("client_addr", client.map_or(Datum::Null, |client| text(client.ip().to_string()))),
         ("client_port", client.map_or(Datum::Null, |client| int4(client.port().into()))),
-        ("backend_start", time(session.started_us)),
+        ("backend_start", timestamp_datum(session.started_us)),
     ]
 }
 
 /// Returns whether the current user may see a session's activity.
-pub(super) fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
+pub(super) fn can_see_activity(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
     let role = catalog.roles().named(&session.user).map(|role| role.oid);
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }
 
 /// Adds a session's row to one of the three progress views. Columns that are not tracked are NULL.
-pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, view: View) {
+pub(super) fn add_progress_row(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, view: View) {
     let is_shown = |progress: &&Progress| match view {
         View::IndexProgress => progress.index != 0,
         _ => progress.index == 0 && progress.command.starts_with("COPY") == (view == View::CopyProgress),
@@ -154,23 +154,25 @@ pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, sessio
         ("datid", Datum::Oid(oids::database(session.database_id))),
         ("datname", text(&session.database)),
     ];
-    if sees(catalog, session) {
+    if can_see_activity(catalog, session) {
         let phase = if progress.rows == 0 { "initializing" } else { "building index" };
         row.extend([("relid", oid(progress.table)), ("command", text(&progress.command))]);
-        row.extend((view == View::CopyProgress).then(|| ("tuples_excluded", number(progress.excluded_rows))));
+        row.extend((view == View::CopyProgress).then(|| ("tuples_excluded", int_datum(progress.excluded_rows))));
         row.extend(match view {
             View::RewriteProgress => [
                 ("phase", text("writing new heap")),
-                ("heap_tuples_scanned", number(progress.rows)),
-                ("heap_tuples_written", number(progress.rows)),
+                ("heap_tuples_scanned", int_datum(progress.rows)),
+                ("heap_tuples_written", int_datum(progress.rows)),
             ],
-            View::IndexProgress => {
-                [("index_relid", oid(progress.index)), ("phase", text(phase)), ("tuples_done", number(progress.rows))]
-            }
+            View::IndexProgress => [
+                ("index_relid", oid(progress.index)),
+                ("phase", text(phase)),
+                ("tuples_done", int_datum(progress.rows)),
+            ],
             _ => [
                 ("type", text("PIPE")),
-                ("bytes_processed", number(progress.bytes)),
-                ("tuples_processed", number(progress.rows)),
+                ("bytes_processed", int_datum(progress.bytes)),
+                ("tuples_processed", int_datum(progress.rows)),
             ],
         });
     }
@@ -178,7 +180,7 @@ pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, sessio
 }
 
 /// Adds a row to `flaredb.transactions` for each session that has an open transaction.
-pub(super) fn transactions(
+pub(super) fn add_transaction_rows(
     rows: &mut SystemTable,
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
@@ -187,20 +189,20 @@ pub(super) fn transactions(
         let count = |granted: bool| {
             let is_own =
                 |lock: &&(StoreId, RowLockStatus)| lock.1.owner == session.transaction && lock.1.granted == granted;
-            number(locks.iter().filter(is_own).count() as u64)
+            int_datum(locks.iter().filter(is_own).count() as u64)
         };
         rows.push(&[
             ("transaction", text(Timestamp(session.transaction).to_string())),
-            ("store_id", number(store.0)),
+            ("store_id", int_datum(store.0)),
             ("pid", int4(session.pid as i32)),
             ("user_name", text(&session.user)),
             ("application_name", text(&session.application_name)),
             ("isolation", text(&session.isolation)),
-            ("state", state(session)),
-            ("started", time(session.transaction_started_us)),
+            ("state", state_datum(session)),
+            ("started", timestamp_datum(session.transaction_started_us)),
             ("locks_held", count(true)),
             ("locks_wanted", count(false)),
-            ("statement", query(session)),
+            ("statement", query_datum(session)),
         ]);
     }
 }

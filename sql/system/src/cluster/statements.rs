@@ -8,10 +8,10 @@ use catalog::{
 };
 use proto::wire::StatementStatus;
 
-use super::rows::number;
+use super::rows::int_datum;
 
 /// Adds a statement's row. Without `pg_read_all_stats`, the text and query id of other roles' statements are hidden.
-pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
+pub(super) fn add_statement_row(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
     let sees = catalog.user() == status.role_oid || catalog.acts_as(catalog.user(), READ_ALL_STATS);
     rows.push(&[
         ("role_oid", oid(status.role_oid)),
@@ -19,8 +19,8 @@ pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, statu
         ("query_id", if sees { int8(status.query_id) } else { Datum::Null }),
         ("query", text(if sees { &status.query } else { "<insufficient privilege>" })),
         ("search_path", if sees { text(&status.search_path) } else { Datum::Null }),
-        ("calls", number(status.calls)),
-        ("rows", number(status.rows)),
+        ("calls", int_datum(status.calls)),
+        ("rows", int_datum(status.rows)),
         ("total_ms", Datum::Float8(status.mean_ms * status.calls as f64)),
         ("min_ms", Datum::Float8(status.min_ms)),
         ("max_ms", Datum::Float8(status.max_ms)),

@@ -59,21 +59,21 @@ struct SubscriptionOverview<'a> {
     tables: Vec<TableState>,
 }
 
-fn time(us: u64) -> Datum {
+fn timestamp_datum(us: u64) -> Datum {
     if us == 0 { Datum::Null } else { Datum::TimestampTz(us.cast_signed()) }
 }
 
-fn lsn(position: u64) -> Datum {
+fn lsn_datum(position: u64) -> Datum {
     if position == 0 { Datum::Null } else { text(Lsn(position).to_string()) }
 }
 
-fn optional(value: &str) -> Datum {
+fn text_or_null(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
 
 impl<'a> SubscriptionOverview<'a> {
     /// Reads the subscriptions of one database at the snapshot of `txn`.
-    async fn all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<SubscriptionOverview<'a>>> {
+    async fn read_all(txn: &Txn, catalog: &'a CatalogSnapshot) -> SqlResult<Vec<SubscriptionOverview<'a>>> {
         let subscriptions = Vec::from_iter(catalog.subscriptions());
         let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
         let mut all = Vec::new();
@@ -149,18 +149,21 @@ pub async fn rows(name: &str, databases: &[Arc<CatalogSnapshot>], txn: &Txn) -> 
         }
         "pg_subscription_rel" => {
             if let Some(catalog) = databases.first() {
-                SubscriptionOverview::all(txn, catalog).await?.iter().for_each(|overview| tables(&mut rows, overview));
+                SubscriptionOverview::read_all(txn, catalog)
+                    .await?
+                    .iter()
+                    .for_each(|overview| add_table_rows(&mut rows, overview));
             }
         }
         _ => {
             let newest = txn.client().begin().await?;
             for catalog in databases {
-                for overview in SubscriptionOverview::all(&newest, catalog).await? {
+                for overview in SubscriptionOverview::read_all(&newest, catalog).await? {
                     if name == "pg_stat_subscription" {
                         let pid = overview.pid(txn.client()).await?;
-                        workers(&mut rows, &overview, pid);
+                        add_worker_rows(&mut rows, &overview, pid);
                     } else {
-                        error_counts(&mut rows, &overview);
+                        add_error_count_row(&mut rows, &overview);
                     }
                 }
             }
@@ -185,7 +188,7 @@ pub async fn origin_status(txn: &Txn) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-fn tables(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
+fn add_table_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
     for state in &overview.tables {
         let letter = match state.phase() {
             TablePhase::Waiting => "i",
@@ -197,27 +200,28 @@ fn tables(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
             ("srsubid", oid(oids::view(overview.object.id))),
             ("srrelid", oid(oids::of(state.table))),
             ("srsubstate", text(letter)),
-            ("srsublsn", lsn(state.copied_lsn)),
+            ("srsublsn", lsn_datum(state.copied_lsn)),
         ]);
     }
 }
 
 /// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
-fn workers(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Option<u32>) {
+fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Option<u32>) {
     let (activity, names) = (
         &overview.report.activity,
         [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))],
     );
     rows.push(&names);
     let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
-    let position = lsn(if activity.sent_us == 0 { 0 } else { activity.position.max(overview.progress.remote_lsn) });
+    let position =
+        lsn_datum(if activity.sent_us == 0 { 0 } else { activity.position.max(overview.progress.remote_lsn) });
     rows.amend(&[
         ("pid", pid.clone()),
         ("received_lsn", position.clone()),
-        ("last_msg_send_time", time(activity.sent_us)),
-        ("last_msg_receipt_time", time(activity.received_us)),
+        ("last_msg_send_time", timestamp_datum(activity.sent_us)),
+        ("last_msg_receipt_time", timestamp_datum(activity.received_us)),
         ("latest_end_lsn", position),
-        ("latest_end_time", time(activity.sent_us)),
+        ("latest_end_time", timestamp_datum(activity.sent_us)),
     ]);
     if activity.copied_table != 0 {
         rows.push(&names);
@@ -225,20 +229,24 @@ fn workers(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Opt
     }
 }
 
-fn error_counts(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
+fn add_error_count_row(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
     rows.push(&[
         ("subid", oid(oids::view(overview.object.id))),
         ("subname", text(&overview.object.name)),
         ("apply_error_count", int8(overview.report.apply_errors.cast_signed())),
         ("sync_error_count", int8(overview.report.copy_errors.cast_signed())),
-        ("stats_reset", time(overview.report.reset_us)),
+        ("stats_reset", timestamp_datum(overview.report.reset_us)),
     ]);
 }
 
 /// Fills `flaredb.subscriptions`. An error's texts may hold rows, so only the subscription's owner sees them.
-pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+pub(crate) async fn add_subscription_rows(
+    rows: &mut SystemTable,
+    client: &Client,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<()> {
     let txn = client.begin().await?;
-    for overview in SubscriptionOverview::all(&txn, catalog).await? {
+    for overview in SubscriptionOverview::read_all(&txn, catalog).await? {
         let pid = overview.pid(client).await?;
         rows.push(&[
             ("name", text(&overview.object.name)),
@@ -246,29 +254,32 @@ pub(crate) async fn subscriptions(rows: &mut SystemTable, client: &Client, catal
             ("pid", pid.map_or(Datum::Null, |pid| Datum::Int4(pid.cast_signed()))),
             ("tables", int8(overview.tables.len() as i64)),
             ("tables_copying", int8(overview.tables_copying() as i64)),
-            ("applied_lsn", lsn(overview.report.activity.position.max(overview.progress.remote_lsn))),
+            ("applied_lsn", lsn_datum(overview.report.activity.position.max(overview.progress.remote_lsn))),
             ("lag_ms", overview.lag(&txn).map_or(Datum::Null, |lag| int8(lag.as_millis() as i64))),
             ("missing_rows", int8(overview.report.missing_rows.cast_signed())),
         ]);
         let Some(failure) = &overview.report.failure else { continue };
         let may_read = catalog.acts_as(catalog.user(), catalog.subscription_owner(overview.object));
-        let if_readable = |value: &str| optional(if may_read { value } else { "<insufficient privilege>" });
+        let if_readable = |value: &str| text_or_null(if may_read { value } else { "<insufficient privilege>" });
         rows.amend(&[
             ("error_code", text(&failure.sqlstate)),
             ("error", if_readable(&failure.message)),
             ("error_detail", if_readable(&failure.detail)),
             ("error_context", if_readable(&failure.context)),
-            ("error_lsn", lsn(failure.lsn)),
-            ("error_time", time(failure.time_us)),
+            ("error_lsn", lsn_datum(failure.lsn)),
+            ("error_time", timestamp_datum(failure.time_us)),
         ]);
     }
     Ok(())
 }
 
 /// Returns the state of each subscription of a database.
-pub(crate) async fn status(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SubscriptionStatus>> {
+pub(crate) async fn subscription_states(
+    client: &Client,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<Vec<SubscriptionStatus>> {
     let txn = client.begin().await?;
-    let all = SubscriptionOverview::all(&txn, catalog).await?;
+    let all = SubscriptionOverview::read_all(&txn, catalog).await?;
     let status = |overview: &SubscriptionOverview<'_>| SubscriptionStatus {
         name: overview.object.name.clone(),
         database: catalog.own_database().name,
@@ -288,7 +299,7 @@ pub async fn status_of_all(gateway: &gateway::Gateway) -> SqlResult<Vec<Subscrip
     let mut all = Vec::new();
     for database in replication::subscription::databases(&gateway.known_catalog()) {
         let catalog = gateway.known_database(database.id);
-        all.extend(status(gateway.client(), &catalog).await?);
+        all.extend(subscription_states(gateway.client(), &catalog).await?);
     }
     Ok(all)
 }

@@ -61,13 +61,13 @@ type IdentityResult = SqlResult<Option<ObjectIdentity>>;
 /// Returns the kind of the object at `address`, and its identity if it exists. Fails with XX000 for a class that is no
 /// system table of objects.
 pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(String, Option<ObjectIdentity>)> {
-    let names = NameReader(catalog);
+    let names = IdentityReader(catalog);
     if let Some(kind) = NAMED_KINDS.iter().find(|kind| class_of(kind.table) == address.class) {
         let found = names
-            .with(kind.table, address.oid, |row| names.named_identity(row, kind.name_column, kind.schema_column))?;
+            .with_row(kind.table, address.oid, |row| names.named_identity(row, kind.name_column, kind.schema_column))?;
         return Ok((kind.noun.to_owned(), found));
     }
-    let with = |table: &str, read: &dyn Fn(&Row) -> IdentityResult| names.with(table, address.oid, read);
+    let with = |table: &str, read: &dyn Fn(&Row) -> IdentityResult| names.with_row(table, address.oid, read);
     let (kind, found) = match address.class {
         PG_CLASS => return names.relation_or_column(address),
         PG_PROC => {
@@ -83,27 +83,31 @@ pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(
         PG_CONSTRAINT => match Row::by_oid(catalog, "pg_constraint", address.oid)? {
             None => ("constraint", None),
             Some(row) if row.oid("conrelid") == 0 => ("domain constraint", names.domain_constraint(&row)?),
-            Some(row) => ("table constraint", names.part(&row, "conname", "conrelid", true)?),
+            Some(row) => ("table constraint", names.subobject_identity(&row, "conname", "conrelid", true)?),
         },
         PG_TYPE => ("type", names.data_type(address.oid)?),
         PG_CAST => ("cast", with("pg_cast", &|row| names.cast(row))?),
         PG_ATTRDEF => ("default value", with("pg_attrdef", &|row| names.column_default(row))?),
         PG_OPERATOR => ("operator", with("pg_operator", &|row| names.operator(row))?),
-        PG_OPCLASS => ("operator class", with("pg_opclass", &|row| names.of_method(row, "opc"))?),
-        PG_OPFAMILY => ("operator family", with("pg_opfamily", &|row| names.of_method(row, "opf"))?),
+        PG_OPCLASS => ("operator class", with("pg_opclass", &|row| names.opclass_or_family(row, "opc"))?),
+        PG_OPFAMILY => ("operator family", with("pg_opfamily", &|row| names.opclass_or_family(row, "opf"))?),
         PG_AMOP => ("operator of access method", with("pg_amop", &|row| names.family_member(row, true))?),
         PG_AMPROC => ("function of access method", with("pg_amproc", &|row| names.family_member(row, false))?),
-        PG_REWRITE => ("rule", with("pg_rewrite", &|row| names.part(row, "rulename", "ev_class", false))?),
-        PG_TRIGGER => ("trigger", with("pg_trigger", &|row| names.part(row, "tgname", "tgrelid", false))?),
-        PG_POLICY => ("policy", with("pg_policy", &|row| names.part(row, "polname", "polrelid", false))?),
+        PG_REWRITE => {
+            ("rule", with("pg_rewrite", &|row| names.subobject_identity(row, "rulename", "ev_class", false))?)
+        }
+        PG_TRIGGER => {
+            ("trigger", with("pg_trigger", &|row| names.subobject_identity(row, "tgname", "tgrelid", false))?)
+        }
+        PG_POLICY => ("policy", with("pg_policy", &|row| names.subobject_identity(row, "polname", "polrelid", false))?),
         PG_DEFAULT_ACL => ("default acl", with("pg_default_acl", &|row| names.default_acl(row))?),
         PG_PUBLICATION_REL => {
-            let read = |row: &Row| names.published(names.relation(row.oid("prrelid"))?, row.oid("prpubid"));
+            let read = |row: &Row| names.publication_member(names.relation(row.oid("prrelid"))?, row.oid("prpubid"));
             ("publication relation", with("pg_publication_rel", &read)?)
         }
         PG_PUBLICATION_NAMESPACE => {
             let read = |row: &Row| {
-                names.published(Some(unquoted_identity(names.schema(row.oid("pnnspid"))?)), row.oid("pnpubid"))
+                names.publication_member(Some(unquoted_identity(names.schema(row.oid("pnnspid"))?)), row.oid("pnpubid"))
             };
             ("publication namespace", with("pg_publication_namespace", &read)?)
         }
@@ -121,10 +125,10 @@ fn unquoted_identity(name: String) -> ObjectIdentity {
 }
 
 /// Reads the names of objects from the system tables.
-struct NameReader<'a>(&'a Arc<CatalogSnapshot>);
+struct IdentityReader<'a>(&'a Arc<CatalogSnapshot>);
 
-impl NameReader<'_> {
-    fn with(&self, table: &str, oid: u32, read: impl Fn(&Row) -> IdentityResult) -> IdentityResult {
+impl IdentityReader<'_> {
+    fn with_row(&self, table: &str, oid: u32, read: impl Fn(&Row) -> IdentityResult) -> IdentityResult {
         Row::by_oid(self.0, table, oid)?.map_or(Ok(None), |row| read(&row))
     }
 
@@ -149,11 +153,11 @@ impl NameReader<'_> {
     }
 
     fn relation(&self, oid: u32) -> IdentityResult {
-        self.with("pg_class", oid, |row| self.named_identity(row, "relname", "relnamespace"))
+        self.with_row("pg_class", oid, |row| self.named_identity(row, "relname", "relnamespace"))
     }
 
     fn column(&self, relation: u32, number: i64) -> IdentityResult {
-        let columns = Row::matching(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
+        let columns = Row::find_all(self.0, "pg_attribute", "attrelid", &pg::Value::Oid(relation))?;
         let Some(column) = columns.iter().find(|row| row.number("attnum") == number) else { return Ok(None) };
         Ok(self.relation(relation)?.map(|mut found| {
             found.text = format!("{}.{}", found.text, quoted(column.text("attname")));
@@ -190,7 +194,13 @@ impl NameReader<'_> {
     }
 
     /// Returns the identity of a relation's constraint, rule, trigger or policy.
-    fn part(&self, row: &Row, name_column: &str, relation_column: &str, has_schema: bool) -> IdentityResult {
+    fn subobject_identity(
+        &self,
+        row: &Row,
+        name_column: &str,
+        relation_column: &str,
+        has_schema: bool,
+    ) -> IdentityResult {
         let name = row.text(name_column);
         Ok(self.relation(row.oid(relation_column))?.map(|relation| ObjectIdentity {
             schema: relation.schema.filter(|_| has_schema),
@@ -258,7 +268,7 @@ impl NameReader<'_> {
     }
 
     /// Returns the identity of an operator class or family. The names of its columns begin with `prefix`.
-    fn of_method(&self, row: &Row, prefix: &str) -> IdentityResult {
+    fn opclass_or_family(&self, row: &Row, prefix: &str) -> IdentityResult {
         let method = self.name("pg_am", "amname", row.oid(&format!("{prefix}method")))?;
         Ok(self.named_identity(row, &format!("{prefix}name"), &format!("{prefix}namespace"))?.map(|mut found| {
             found.text = format!("{} USING {}", found.text, quoted(&method));
@@ -272,11 +282,13 @@ impl NameReader<'_> {
             if is_operator { ("operator", "amop", "amopstrategy") } else { ("function", "amproc", "amprocnum") };
         let (number, column) = (row.number(number), |name: &str| row.oid(&format!("{prefix}{name}")));
         let (left, right) = (self.type_text(column("lefttype"))?, self.type_text(column("righttype"))?);
-        Ok(self.with("pg_opfamily", column("family"), |row| self.of_method(row, "opf"))?.map(|family| ObjectIdentity {
-            text: format!("{noun} {number} ({left}, {right}) of {}", family.text),
-            names: [family.names, vec![number.to_string()]].concat(),
-            arguments: vec![left, right],
-            ..ObjectIdentity::default()
+        Ok(self.with_row("pg_opfamily", column("family"), |row| self.opclass_or_family(row, "opf"))?.map(|family| {
+            ObjectIdentity {
+                text: format!("{noun} {number} ({left}, {right}) of {}", family.text),
+                names: [family.names, vec![number.to_string()]].concat(),
+                arguments: vec![left, right],
+                ..ObjectIdentity::default()
+            }
         }))
     }
 
@@ -295,7 +307,7 @@ impl NameReader<'_> {
         Ok(Some(ObjectIdentity { text, arguments, ..found }))
     }
 
-    fn published(&self, member: Option<ObjectIdentity>, publication: u32) -> IdentityResult {
+    fn publication_member(&self, member: Option<ObjectIdentity>, publication: u32) -> IdentityResult {
         let publication = self.name("pg_publication", "pubname", publication)?;
         Ok(member.map(|member| ObjectIdentity {
             text: format!("{} in publication {publication}", member.text),

@@ -20,7 +20,8 @@ use pg::{
 };
 
 use super::{
-    DEFAULT_ACL_KINDS, NAMED_KINDS, NamedKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of, invalid,
+    DEFAULT_ACL_KINDS, NAMED_KINDS, NamedObjectKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of,
+    invalid_parameter_error,
 };
 use crate::functions::FunctionCatalog;
 
@@ -50,7 +51,7 @@ pub(super) fn check_kind(kind: &str) -> SqlResult<()> {
     }
     let reason =
         if UNSUPPORTED_KINDS.split(", ").any(|candidate| candidate == kind) { "unsupported" } else { "unrecognized" };
-    Err(invalid(format!("{reason} object type \"{kind}\"")))
+    Err(invalid_parameter_error(format!("{reason} object type \"{kind}\"")))
 }
 
 /// Fails with 22023 if a reference has too few or too many names or arguments for its kind.
@@ -69,7 +70,7 @@ pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
         _ if is_member || kind == "operator" => 2,
         _ => arguments,
     };
-    Err(invalid(match names {
+    Err(invalid_parameter_error(match names {
         0 if !is_typed => "name list length must be at least 1".to_owned(),
         _ if has_one_name && names != 1 => "name list length must be exactly 1".to_owned(),
         _ if names < least_names => format!("name list length must be at least {least_names}"),
@@ -88,39 +89,47 @@ pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> S
         return lookup.address_by_name(kind, names);
     }
     match kind {
-        "table column" | "foreign table column" | "default value" => lookup.column(kind, names),
+        "table column" | "foreign table column" | "default value" => lookup.resolve_column(kind, names),
         "function" | "procedure" | "aggregate" | "routine" => {
-            lookup.routine(kind, names, reference.arguments.as_deref())
+            lookup.resolve_routine(kind, names, reference.arguments.as_deref())
         }
-        "type" => lookup.data_type(first).map(|oid| Address::new(PG_TYPE, oid)),
-        "cast" => lookup.cast(lookup.data_type(first)?, lookup.data_type(argument)?),
-        "domain constraint" => lookup.domain_constraint(lookup.data_type(first)?, argument),
-        "table constraint" => lookup.part("constraint", "table", names, ["pg_constraint", "conrelid", "conname"]),
-        "rule" => lookup.part(kind, "relation", names, ["pg_rewrite", "ev_class", "rulename"]),
-        "trigger" => lookup.part(kind, "table", names, ["pg_trigger", "tgrelid", "tgname"]),
-        "policy" => lookup.part(kind, "table", names, ["pg_policy", "polrelid", "polname"]),
-        "operator" => lookup.operator(names, arguments),
-        "operator class" => lookup.of_method(kind, "pg_opclass", "opc", names),
-        "operator family" => lookup.of_method(kind, "pg_opfamily", "opf", names),
-        "operator of access method" => lookup.family_member(["operator", "amop", "amopstrategy"], names, arguments),
-        "function of access method" => lookup.family_member(["function", "amproc", "amprocnum"], names, arguments),
-        "default acl" => lookup.default_acl(names, argument),
-        "publication relation" | "publication namespace" => lookup.published(kind, names, argument),
+        "type" => lookup.resolve_type(first).map(|oid| Address::new(PG_TYPE, oid)),
+        "cast" => lookup.resolve_cast(lookup.resolve_type(first)?, lookup.resolve_type(argument)?),
+        "domain constraint" => lookup.resolve_domain_constraint(lookup.resolve_type(first)?, argument),
+        "table constraint" => {
+            lookup.resolve_subobject("constraint", "table", names, ["pg_constraint", "conrelid", "conname"])
+        }
+        "rule" => lookup.resolve_subobject(kind, "relation", names, ["pg_rewrite", "ev_class", "rulename"]),
+        "trigger" => lookup.resolve_subobject(kind, "table", names, ["pg_trigger", "tgrelid", "tgname"]),
+        "policy" => lookup.resolve_subobject(kind, "table", names, ["pg_policy", "polrelid", "polname"]),
+        "operator" => lookup.resolve_operator(names, arguments),
+        "operator class" => lookup.resolve_opclass_or_family(kind, "pg_opclass", "opc", names),
+        "operator family" => lookup.resolve_opclass_or_family(kind, "pg_opfamily", "opf", names),
+        "operator of access method" => {
+            lookup.resolve_family_member(["operator", "amop", "amopstrategy"], names, arguments)
+        }
+        "function of access method" => {
+            lookup.resolve_family_member(["function", "amproc", "amprocnum"], names, arguments)
+        }
+        "default acl" => lookup.resolve_default_acl(names, argument),
+        "publication relation" | "publication namespace" => lookup.resolve_publication_member(kind, names, argument),
         "large object" => {
             let oid = pg::io::plain_input(pg::oid::OID, first)?;
             Ok(Address::new(PG_LARGEOBJECT, oid.as_oid().unwrap_or(0)))
         }
         "transform" => {
-            let type_name = lookup.shown_type(lookup.data_type(first)?);
-            lookup.by_name("language", argument)?;
-            Err(missing(format!("transform for type {type_name} language \"{argument}\"")))
+            let type_name = lookup.format_type(lookup.resolve_type(first)?);
+            lookup.oid_by_name("language", argument)?;
+            Err(undefined_object_error(format!("transform for type {type_name} language \"{argument}\"")))
         }
-        "user mapping" => Err(missing(format!("user mapping for user \"{first}\" on server \"{argument}\""))),
-        _ => lookup.relation_of_kind(kind, names),
+        "user mapping" => {
+            Err(undefined_object_error(format!("user mapping for user \"{first}\" on server \"{argument}\"")))
+        }
+        _ => lookup.resolve_relation_of_kind(kind, names),
     }
 }
 
-fn missing(description: String) -> SqlError {
+fn undefined_object_error(description: String) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, description + " does not exist")
 }
 
@@ -129,7 +138,7 @@ struct NameResolver<'a>(&'a Arc<CatalogSnapshot>);
 
 impl NameResolver<'_> {
     fn rows(&self, table: &str, column: &str, oid: u32) -> SqlResult<Vec<Row>> {
-        Row::matching(self.0, table, column, &Value::Oid(oid))
+        Row::find_all(self.0, table, column, &Value::Oid(oid))
     }
 
     /// Returns the oids of the schemas in which to search for a name, in order, and the name's last part.
@@ -163,41 +172,41 @@ impl NameResolver<'_> {
 
     /// Returns the rows of a system table that have this name, in the order of the search path. `columns` are those of
     /// the name and of the schema.
-    fn visible(&self, table: &str, columns: [&str; 2], names: &[String]) -> SqlResult<Vec<Row>> {
+    fn visible_rows(&self, table: &str, columns: [&str; 2], names: &[String]) -> SqlResult<Vec<Row>> {
         let (schemas, name) = self.search_path(names, table == "pg_class")?;
         let rank = |row: &Row| schemas.iter().position(|schema| *schema == row.oid(columns[1]));
-        let mut rows = Row::matching(self.0, table, columns[0], &Value::text(name))?;
+        let mut rows = Row::find_all(self.0, table, columns[0], &Value::text(name))?;
         rows.retain(|row| rank(row).is_some());
         rows.sort_by_key(rank);
         Ok(rows)
     }
 
-    fn address_by_name(&self, kind: &NamedKind, names: &[String]) -> SqlResult<Address> {
+    fn address_by_name(&self, kind: &NamedObjectKind, names: &[String]) -> SqlResult<Address> {
         let whole = names.join(".");
         let rows = match kind.schema_column {
-            "" => Row::matching(self.0, kind.table, kind.name_column, &Value::text(whole.as_str()))?,
-            schema_column => self.visible(kind.table, [kind.name_column, schema_column], names)?,
+            "" => Row::find_all(self.0, kind.table, kind.name_column, &Value::text(whole.as_str()))?,
+            schema_column => self.visible_rows(kind.table, [kind.name_column, schema_column], names)?,
         };
         let message = format!("{} \"{whole}\" does not exist", kind.noun);
         rows.first().map(|row| Address::new(class_of(kind.table), row.oid("oid"))).ok_or_else(|| match kind.noun {
             "schema" => SqlError::new(SqlState::INVALID_SCHEMA_NAME, message),
             "database" => SqlError::new(SqlState::INVALID_CATALOG_NAME, message),
-            "collation" => missing(format!("collation \"{whole}\" for encoding \"UTF8\"")),
+            "collation" => undefined_object_error(format!("collation \"{whole}\" for encoding \"UTF8\"")),
             _ => SqlError::new(SqlState::UNDEFINED_OBJECT, message),
         })
     }
 
-    fn by_name(&self, kind: &str, name: &str) -> SqlResult<u32> {
+    fn oid_by_name(&self, kind: &str, name: &str) -> SqlResult<u32> {
         Ok(resolve(self.0, &ObjectReference::new(kind, vec![name.to_owned()]))?.oid)
     }
 
-    fn relation(&self, names: &[String]) -> SqlResult<Row> {
-        let found = self.visible("pg_class", ["relname", "relnamespace"], names)?.into_iter().next();
+    fn resolve_relation(&self, names: &[String]) -> SqlResult<Row> {
+        let found = self.visible_rows("pg_class", ["relname", "relnamespace"], names)?.into_iter().next();
         found.ok_or_else(|| SqlError::undefined_table(&names[names.len().saturating_sub(2)..].join(".")))
     }
 
-    fn relation_of_kind(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
-        let row = self.relation(names)?;
+    fn resolve_relation_of_kind(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
+        let row = self.resolve_relation(names)?;
         if RELATION_KINDS.iter().any(|(noun, letters)| *noun == kind && !letters.contains(&row.letter("relkind"))) {
             let article = if kind == "index" { "an" } else { "a" };
             let message = format!("\"{}\" is not {article} {kind}", row.text("relname"));
@@ -207,11 +216,11 @@ impl NameResolver<'_> {
     }
 
     /// Resolves the name of a column, or of its default value.
-    fn column(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
+    fn resolve_column(&self, kind: &str, names: &[String]) -> SqlResult<Address> {
         let Some((name, table)) = names.split_last().filter(|(_, table)| !table.is_empty()) else {
             return Err(SqlError::syntax("column name must be qualified"));
         };
-        let (relation, text) = (self.relation(table)?.oid("oid"), table.join("."));
+        let (relation, text) = (self.resolve_relation(table)?.oid("oid"), table.join("."));
         let columns = self.rows("pg_attribute", "attrelid", relation)?;
         let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
         let (found, noun) = match kind {
@@ -228,7 +237,7 @@ impl NameResolver<'_> {
 
     /// Resolves the name of a relation's constraint, rule, trigger or policy. `noun` and `holder` name it and its
     /// relation in the error.
-    fn part(
+    fn resolve_subobject(
         &self,
         noun: &str,
         holder: &str,
@@ -238,14 +247,16 @@ impl NameResolver<'_> {
         let Some((name, relation)) = names.split_last().filter(|(_, relation)| !relation.is_empty()) else {
             return Err(SqlError::syntax("must specify relation and object name"));
         };
-        let relation = self.relation(relation)?;
+        let relation = self.resolve_relation(relation)?;
         let found =
             self.rows(table, parent_column, relation.oid("oid"))?.into_iter().find(|row| row.text(name_column) == name);
         let found = found.map(|row| Address::new(class_of(table), row.oid("oid")));
-        found.ok_or_else(|| missing(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname"))))
+        found.ok_or_else(|| {
+            undefined_object_error(format!("{noun} \"{name}\" for {holder} \"{}\"", relation.text("relname")))
+        })
     }
 
-    fn data_type(&self, text: &str) -> SqlResult<u32> {
+    fn resolve_type(&self, text: &str) -> SqlResult<u32> {
         // An array type's name is its element's name with a leading underscore, so load that name too.
         let names = analyzer_catalog::for_definition(
             &format!("{text} {}", text.replace("._", ".").trim_start_matches('_')),
@@ -255,22 +266,22 @@ impl NameResolver<'_> {
         Ok(pg::io::named_among(text, &names, &session_snapshot).map_err(|error| error.with_position(None))?.0)
     }
 
-    fn data_types(&self, texts: &[String]) -> SqlResult<Vec<u32>> {
-        texts.iter().map(|text| self.data_type(text)).collect()
+    fn resolve_types(&self, texts: &[String]) -> SqlResult<Vec<u32>> {
+        texts.iter().map(|text| self.resolve_type(text)).collect()
     }
 
-    fn shown_type(&self, oid: u32) -> String {
+    fn format_type(&self, oid: u32) -> String {
         match FunctionCatalog::of(self.0).type_name(&Datum::Oid(oid), &Datum::Null) {
             Datum::Text(name) => name.as_str().to_owned(),
             _ => oid.to_string(),
         }
     }
 
-    fn routine(&self, kind: &str, names: &[String], arguments: Option<&[String]>) -> SqlResult<Address> {
-        let types = arguments.map(|texts| self.data_types(texts)).transpose()?;
-        let candidates = self.visible("pg_proc", ["proname", "pronamespace"], names)?;
+    fn resolve_routine(&self, kind: &str, names: &[String], arguments: Option<&[String]>) -> SqlResult<Address> {
+        let types = arguments.map(|texts| self.resolve_types(texts)).transpose()?;
+        let candidates = self.visible_rows("pg_proc", ["proname", "pronamespace"], names)?;
         let found = candidates.iter().find(|row| types.as_ref().is_none_or(|types| row.oids("proargtypes") == *types));
-        let list = Vec::from_iter(types.iter().flatten().map(|oid| self.shown_type(*oid))).join(", ");
+        let list = Vec::from_iter(types.iter().flatten().map(|oid| self.format_type(*oid))).join(", ");
         let text = format!(
             "{}({})",
             names.join("."),
@@ -289,39 +300,46 @@ impl NameResolver<'_> {
     }
 
     /// Resolves the name of an operator. A prefix operator has one argument.
-    fn operator(&self, names: &[String], arguments: &[String]) -> SqlResult<Address> {
-        let mut types = self.data_types(arguments)?;
+    fn resolve_operator(&self, names: &[String], arguments: &[String]) -> SqlResult<Address> {
+        let mut types = self.resolve_types(arguments)?;
         let (right, left) = (types.pop().unwrap_or(0), types.pop());
-        let candidates = self.visible("pg_operator", ["oprname", "oprnamespace"], names)?;
+        let candidates = self.visible_rows("pg_operator", ["oprname", "oprnamespace"], names)?;
         let found =
             candidates.iter().find(|row| (row.oid("oprleft"), row.oid("oprright")) == (left.unwrap_or(0), right));
         found.map(|row| Address::new(PG_OPERATOR, row.oid("oid"))).ok_or_else(|| {
-            let left = left.map(|oid| self.shown_type(oid) + " ").unwrap_or_default();
-            let message = format!("operator does not exist: {left}{} {}", names.join("."), self.shown_type(right));
+            let left = left.map(|oid| self.format_type(oid) + " ").unwrap_or_default();
+            let message = format!("operator does not exist: {left}{} {}", names.join("."), self.format_type(right));
             SqlError::new(SqlState::UNDEFINED_FUNCTION, message)
         })
     }
 
-    fn cast(&self, source: u32, target: u32) -> SqlResult<Address> {
+    fn resolve_cast(&self, source: u32, target: u32) -> SqlResult<Address> {
         let found = self.rows("pg_cast", "castsource", source)?.into_iter().find(|row| row.oid("casttarget") == target);
         found.map(|row| Address::new(PG_CAST, row.oid("oid"))).ok_or_else(|| {
-            missing(format!("cast from type {} to type {}", self.shown_type(source), self.shown_type(target)))
+            undefined_object_error(format!(
+                "cast from type {} to type {}",
+                self.format_type(source),
+                self.format_type(target)
+            ))
         })
     }
 
-    fn domain_constraint(&self, domain: u32, name: &str) -> SqlResult<Address> {
+    fn resolve_domain_constraint(&self, domain: u32, name: &str) -> SqlResult<Address> {
         let found = self.rows("pg_constraint", "contypid", domain)?.into_iter().find(|row| row.text("conname") == name);
         let found = found.map(|row| Address::new(PG_CONSTRAINT, row.oid("oid")));
-        found.ok_or_else(|| missing(format!("constraint \"{name}\" for domain {}", self.shown_type(domain))))
+        found.ok_or_else(|| {
+            undefined_object_error(format!("constraint \"{name}\" for domain {}", self.format_type(domain)))
+        })
     }
 
     /// Resolves the name of an operator class or family, which begins with its access method.
-    fn of_method(&self, noun: &str, table: &str, prefix: &str, names: &[String]) -> SqlResult<Address> {
-        let (method, names) = names.split_first().ok_or_else(|| invalid("name list length must be at least 2"))?;
+    fn resolve_opclass_or_family(&self, noun: &str, table: &str, prefix: &str, names: &[String]) -> SqlResult<Address> {
+        let (method, names) =
+            names.split_first().ok_or_else(|| invalid_parameter_error("name list length must be at least 2"))?;
         let [name, schema, method_column] = ["name", "namespace", "method"].map(|column| format!("{prefix}{column}"));
-        let oid = self.by_name("access method", method)?;
+        let oid = self.oid_by_name("access method", method)?;
         let found = self
-            .visible(table, [name.as_str(), schema.as_str()], names)?
+            .visible_rows(table, [name.as_str(), schema.as_str()], names)?
             .into_iter()
             .find(|row| row.oid(&method_column) == oid);
         found.map(|row| Address::new(class_of(table), row.oid("oid"))).ok_or_else(|| {
@@ -331,16 +349,17 @@ impl NameResolver<'_> {
     }
 
     /// Resolves an operator or a function of an operator family. The last name is its number.
-    fn family_member(
+    fn resolve_family_member(
         &self,
         [noun, prefix, numbers]: [&str; 3],
         names: &[String],
         types: &[String],
     ) -> SqlResult<Address> {
-        let (number, names) = names.split_last().ok_or_else(|| invalid("name list length must be at least 3"))?;
-        let family = self.of_method("operator family", "pg_opfamily", "opf", names)?.oid;
+        let (number, names) =
+            names.split_last().ok_or_else(|| invalid_parameter_error("name list length must be at least 3"))?;
+        let family = self.resolve_opclass_or_family("operator family", "pg_opfamily", "opf", names)?.oid;
         let (number, operand_types, table) =
-            (number.parse::<i64>().unwrap_or(0), self.data_types(types)?, format!("pg_{prefix}"));
+            (number.parse::<i64>().unwrap_or(0), self.resolve_types(types)?, format!("pg_{prefix}"));
         let is_it = |row: &Row| {
             let row_types = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
             row.number(numbers) == number && operand_types == row_types
@@ -348,17 +367,17 @@ impl NameResolver<'_> {
         let found = self.rows(&table, &format!("{prefix}family"), family)?.into_iter().find(is_it);
         found.map(|row| Address::new(class_of(&table), row.oid("oid"))).ok_or_else(|| {
             let family = format!("operator family {} for access method {}", names[1..].join("."), names[0]);
-            missing(format!("{noun} {number} ({}) of {family}", types.join(", ")))
+            undefined_object_error(format!("{noun} {number} ({}) of {family}", types.join(", ")))
         })
     }
 
     /// Resolves default privileges. `names` are the role and, optionally, the schema.
-    fn default_acl(&self, names: &[String], objects: &str) -> SqlResult<Address> {
+    fn resolve_default_acl(&self, names: &[String], objects: &str) -> SqlResult<Address> {
         let written = objects.chars().next().unwrap_or_default();
         let Some((letter, objects)) =
             DEFAULT_ACL_KINDS.into_iter().find(|(candidate, _)| char::from(*candidate) == written)
         else {
-            return Err(invalid(format!("unrecognized default ACL object type \"{written}\""))
+            return Err(invalid_parameter_error(format!("unrecognized default ACL object type \"{written}\""))
                 .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\"."));
         };
         let (role, schema) = (names.first().map_or("", String::as_str), names.get(1));
@@ -369,26 +388,28 @@ impl NameResolver<'_> {
             rows.iter().find(|row| (row.oid("defaclnamespace"), row.letter("defaclobjtype")) == (namespace, letter));
         found.map(|row| Address::new(PG_DEFAULT_ACL, row.oid("oid"))).ok_or_else(|| {
             let place = schema.map(|name| format!(" in schema \"{name}\"")).unwrap_or_default();
-            missing(format!("default ACL for user \"{role}\"{place} on {objects}"))
+            undefined_object_error(format!("default ACL for user \"{role}\"{place} on {objects}"))
         })
     }
 
     /// Resolves the membership of a table or a schema in a publication.
-    fn published(&self, kind: &str, names: &[String], publication: &str) -> SqlResult<Address> {
+    fn resolve_publication_member(&self, kind: &str, names: &[String], publication: &str) -> SqlResult<Address> {
         let name = names.last().map_or("", String::as_str);
         let (class, noun, member, [table, member_column, within]) = match kind {
             "publication relation" => {
-                let member = self.relation(names)?.oid("oid");
+                let member = self.resolve_relation(names)?.oid("oid");
                 (PG_PUBLICATION_REL, "relation", member, ["pg_publication_rel", "prrelid", "prpubid"])
             }
             _ => {
-                let member = self.by_name("schema", name)?;
+                let member = self.oid_by_name("schema", name)?;
                 (PG_PUBLICATION_NAMESPACE, "schema", member, ["pg_publication_namespace", "pnnspid", "pnpubid"])
             }
         };
-        let oid = self.by_name("publication", publication)?;
+        let oid = self.oid_by_name("publication", publication)?;
         let found = self.rows(table, member_column, member)?.into_iter().find(|row| row.oid(within) == oid);
         let found = found.map(|row| Address::new(class, row.oid("oid")));
-        found.ok_or_else(|| missing(format!("publication {noun} \"{name}\" in publication \"{publication}\"")))
+        found.ok_or_else(|| {
+            undefined_object_error(format!("publication {noun} \"{name}\" in publication \"{publication}\""))
+        })
     }
 }

@@ -30,7 +30,7 @@ const PG_CAST: u32 = 2605;
 const PG_TRANSFORM: u32 = 3576;
 
 /// A kind of object whose name, with its schema if it has one, is unique.
-struct NamedKind {
+struct NamedObjectKind {
     noun: &'static str,
     table: &'static str,
     name_column: &'static str,
@@ -38,31 +38,36 @@ struct NamedKind {
     schema_column: &'static str,
 }
 
-const fn kind(noun: &'static str, table: &'static str, name: &'static str, schema: &'static str) -> NamedKind {
-    NamedKind { noun, table, name_column: name, schema_column: schema }
+const fn new_object_kind(
+    noun: &'static str,
+    table: &'static str,
+    name: &'static str,
+    schema: &'static str,
+) -> NamedObjectKind {
+    NamedObjectKind { noun, table, name_column: name, schema_column: schema }
 }
 
-const NAMED_KINDS: &[NamedKind] = &[
-    kind("access method", "pg_am", "amname", ""),
-    kind("collation", "pg_collation", "collname", "collnamespace"),
-    kind("conversion", "pg_conversion", "conname", "connamespace"),
-    kind("database", "pg_database", "datname", ""),
-    kind("event trigger", "pg_event_trigger", "evtname", ""),
-    kind("extension", "pg_extension", "extname", ""),
-    kind("foreign-data wrapper", "pg_foreign_data_wrapper", "fdwname", ""),
-    kind("language", "pg_language", "lanname", ""),
-    kind("parameter ACL", "pg_parameter_acl", "parname", ""),
-    kind("publication", "pg_publication", "pubname", ""),
-    kind("role", "pg_authid", "rolname", ""),
-    kind("schema", "pg_namespace", "nspname", ""),
-    kind("server", "pg_foreign_server", "srvname", ""),
-    kind("statistics object", "pg_statistic_ext", "stxname", "stxnamespace"),
-    kind("subscription", "pg_subscription", "subname", ""),
-    kind("tablespace", "pg_tablespace", "spcname", ""),
-    kind("text search configuration", "pg_ts_config", "cfgname", "cfgnamespace"),
-    kind("text search dictionary", "pg_ts_dict", "dictname", "dictnamespace"),
-    kind("text search parser", "pg_ts_parser", "prsname", "prsnamespace"),
-    kind("text search template", "pg_ts_template", "tmplname", "tmplnamespace"),
+const NAMED_KINDS: &[NamedObjectKind] = &[
+    new_object_kind("access method", "pg_am", "amname", ""),
+    new_object_kind("collation", "pg_collation", "collname", "collnamespace"),
+    new_object_kind("conversion", "pg_conversion", "conname", "connamespace"),
+    new_object_kind("database", "pg_database", "datname", ""),
+    new_object_kind("event trigger", "pg_event_trigger", "evtname", ""),
+    new_object_kind("extension", "pg_extension", "extname", ""),
+    new_object_kind("foreign-data wrapper", "pg_foreign_data_wrapper", "fdwname", ""),
+    new_object_kind("language", "pg_language", "lanname", ""),
+    new_object_kind("parameter ACL", "pg_parameter_acl", "parname", ""),
+    new_object_kind("publication", "pg_publication", "pubname", ""),
+    new_object_kind("role", "pg_authid", "rolname", ""),
+    new_object_kind("schema", "pg_namespace", "nspname", ""),
+    new_object_kind("server", "pg_foreign_server", "srvname", ""),
+    new_object_kind("statistics object", "pg_statistic_ext", "stxname", "stxnamespace"),
+    new_object_kind("subscription", "pg_subscription", "subname", ""),
+    new_object_kind("tablespace", "pg_tablespace", "spcname", ""),
+    new_object_kind("text search configuration", "pg_ts_config", "cfgname", "cfgnamespace"),
+    new_object_kind("text search dictionary", "pg_ts_dict", "dictname", "dictnamespace"),
+    new_object_kind("text search parser", "pg_ts_parser", "prsname", "prsnamespace"),
+    new_object_kind("text search template", "pg_ts_template", "tmplname", "tmplnamespace"),
 ];
 
 /// The letters of `pg_default_acl.defaclobjtype`, each with the objects that it stands for.
@@ -77,23 +82,23 @@ fn class_of(table: &str) -> u32 {
 /// One row of a system table.
 struct Row {
     table: Arc<SystemTable>,
-    at: usize,
+    index: usize,
 }
 
 impl Row {
     /// Returns the rows of the system table `name` in which `column` has this value.
-    fn matching(catalog: &Arc<CatalogSnapshot>, name: &str, column: &str, value: &Value) -> SqlResult<Vec<Row>> {
+    fn find_all(catalog: &Arc<CatalogSnapshot>, name: &str, column: &str, value: &Value) -> SqlResult<Vec<Row>> {
         let Some(table) = crate::table(catalog, PG_CATALOG, name)? else { return Ok(Vec::new()) };
         let places = table.find(column, value).unwrap_or_default();
-        Ok(places.into_iter().map(|at| Row { table: Arc::clone(&table), at }).collect())
+        Ok(places.into_iter().map(|at| Row { table: Arc::clone(&table), index: at }).collect())
     }
 
     fn by_oid(catalog: &Arc<CatalogSnapshot>, name: &str, oid: u32) -> SqlResult<Option<Row>> {
-        Ok(Row::matching(catalog, name, "oid", &Value::Oid(oid))?.pop())
+        Ok(Row::find_all(catalog, name, "oid", &Value::Oid(oid))?.pop())
     }
 
     fn value(&self, column: &str) -> Option<&Value> {
-        self.table.rows()[self.at].get(self.table.place(column)?)
+        self.table.rows()[self.index].get(self.table.place(column)?)
     }
 
     fn oid(&self, column: &str) -> u32 {
@@ -118,7 +123,7 @@ impl Row {
     }
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
+fn invalid_parameter_error(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -139,7 +144,7 @@ pub fn reference_in(arguments: &[Value]) -> SqlResult<ObjectReference> {
         let Some(Value::Array(array)) = arguments.get(at) else { return Ok(Vec::new()) };
         let item = |item: &Option<Value>| item.as_ref().and_then(Value::as_str).map(str::to_owned);
         let items: Option<Vec<String>> = array.values.iter().map(item).collect();
-        items.ok_or_else(|| invalid("name or argument lists may not contain nulls"))
+        items.ok_or_else(|| invalid_parameter_error("name or argument lists may not contain nulls"))
     };
     let kind = arguments.first().and_then(Value::as_str).unwrap_or_default().to_owned();
     lookup::check_kind(&kind)?;
@@ -163,13 +168,16 @@ pub fn name_values((kind, found): (String, Option<ObjectIdentity>)) -> Vec<Value
 
 /// Describes an object that is in no schema, such as `role alice`, or a row of `pg_default_acl`. Returns `None` for
 /// other classes, and `Some(None)` if there is no such object.
-pub(crate) fn described(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<Option<Option<String>>> {
+pub(crate) fn describe_global_object(
+    catalog: &Arc<CatalogSnapshot>,
+    address: Address,
+) -> SqlResult<Option<Option<String>>> {
     if address.class == PG_DEFAULT_ACL {
         let mut defaults = crate::access::pg_default_acl::entries(catalog).into_iter();
         let found = defaults.find(|(oid, ..)| *oid == address.oid);
         return Ok(Some(found.map(|(_, schema, default)| default.described(catalog.roles(), schema.as_deref()))));
     }
-    let is_its_kind = |kind: &&NamedKind| kind.schema_column.is_empty() && class_of(kind.table) == address.class;
+    let is_its_kind = |kind: &&NamedObjectKind| kind.schema_column.is_empty() && class_of(kind.table) == address.class;
     let Some(kind) = NAMED_KINDS.iter().find(is_its_kind) else { return Ok(None) };
     let row = Row::by_oid(catalog, kind.table, address.oid)?;
     Ok(Some(row.map(|row| format!("{} {}", kind.noun, row.text(kind.name_column)))))

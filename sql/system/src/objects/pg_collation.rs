@@ -15,13 +15,13 @@ use pg::{
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_collation");
-    push(&mut rows, oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE, None);
+    push_collation(&mut rows, oids::DEFAULT_COLLATION, "default", oids::PG_CATALOG_NAMESPACE, None);
     for builtin in predefined() {
-        push(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
+        push_collation(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
     }
     for object in snapshot.of_kind(ObjectKind::Collation) {
         let (names, collation_oid) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
-        push(
+        push_collation(
             &mut rows,
             collation_oid,
             &object.name,
@@ -33,7 +33,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Adds the row of a collation, given its oid, its name and its schema's oid. Only "default" has no definition.
-fn push(rows: &mut SystemTable, collation_oid: u32, name: &str, schema: u32, definition: Option<&CollationDefinition>) {
+fn push_collation(
+    rows: &mut SystemTable,
+    collation_oid: u32,
+    name: &str,
+    schema: u32,
+    definition: Option<&CollationDefinition>,
+) {
     rows.push(&[
         ("oid", oid(collation_oid)),
         ("collname", text(name)),

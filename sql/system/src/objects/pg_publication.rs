@@ -68,7 +68,8 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                 table.visible().filter(|(_, column)| is_listed(column.id)).map(|(_, column)| column.name.clone()),
             );
             let columns = if names.is_empty() { Value::Null } else { privileges::array(names.into_iter()) };
-            let filter = shown_filter(snapshot, table, listed)?.map_or(Value::Null, |filter| Value::Text(filter.plain));
+            let filter =
+                deparse_row_filter(snapshot, table, listed)?.map_or(Value::Null, |filter| Value::Text(filter.plain));
             let names = [&publication.name, &table.schema, &table.name].map(|name| Value::Text(name.clone()));
             rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
         }
@@ -92,7 +93,7 @@ fn column_numbers(listed: Option<&PublishedTable>) -> Value {
     Value::Array(Box::new(pg::Array::vector(numbers)))
 }
 
-fn shown_filter(
+fn deparse_row_filter(
     snapshot: &CatalogSnapshot,
     table: &TableDescriptor,
     listed: Option<&PublishedTable>,
@@ -107,6 +108,6 @@ fn filter_value(
     table: &TableDescriptor,
     listed: Option<&PublishedTable>,
 ) -> SqlResult<Value> {
-    let filter = shown_filter(snapshot, table, listed)?;
+    let filter = deparse_row_filter(snapshot, table, listed)?;
     Ok(filter.map_or(Value::Null, |deparsed| Value::Text(format!("{}{FORMS}{}", deparsed.plain, deparsed.pretty))))
 }

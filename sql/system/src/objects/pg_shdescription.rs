@@ -9,10 +9,10 @@ use catalog::{
 };
 
 /// The name and the `pg_class.oid` of a shared system table.
-type Class = (&'static str, u32);
+type SharedCatalog = (&'static str, u32);
 
 /// Returns each comment as (system table, oid of the commented object, text).
-pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (Class, u32, &str)> {
+pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (SharedCatalog, u32, &str)> {
     let roles = snapshot.roles();
     let of_databases = roles
         .database_comments

@@ -35,7 +35,7 @@ const STANDARD_DOMAINS: [(&str, u32, i32); 5] = [
 /// A built-in type that the crate `pg` does not list: the row type of a system relation, or a standard domain.
 struct SystemType {
     oid: u32,
-    array: u32,
+    array_oid: u32,
     schema: &'static str,
     name: &'static str,
     /// The oid of the relation of a row type, otherwise 0.
@@ -47,7 +47,7 @@ struct SystemType {
 static SYSTEM_TYPES: LazyLock<Vec<SystemType>> = LazyLock::new(|| {
     let new = |oid: u32, schema: &'static str, name: &'static str| {
         let array = if name == "pg_statistic" { STATISTIC_ROWS } else { oid + ARRAY_OFFSET };
-        SystemType { oid, array, schema, name, relation: 0, base: None }
+        SystemType { oid, array_oid: array, schema, name, relation: 0, base: None }
     };
     let relations = pg::relations::all().iter().filter(|own| row_type(own) >= FIRST_ROW_TYPE);
     let rows = relations.map(|own| SystemType { relation: own.oid, ..new(row_type(own), own.schema, own.name) });
@@ -62,9 +62,10 @@ static SYSTEM_TYPES: LazyLock<Vec<SystemType>> = LazyLock::new(|| {
 
 /// Returns the name of the row type of a system relation, of a standard domain, or of an array of either.
 pub fn system_type_name(oid: u32) -> Option<String> {
-    let listed = SYSTEM_TYPES.iter().find(|system_type| system_type.oid == oid || system_type.array == oid);
-    let (schema, name, is_array) =
-        listed.map(|system_type| (system_type.schema, system_type.name, system_type.array == oid)).or_else(|| {
+    let listed = SYSTEM_TYPES.iter().find(|system_type| system_type.oid == oid || system_type.array_oid == oid);
+    let (schema, name, is_array) = listed
+        .map(|system_type| (system_type.schema, system_type.name, system_type.array_oid == oid))
+        .or_else(|| {
             pg::relations::all()
                 .iter()
                 .find(|relation| row_type(relation) == oid)
@@ -81,7 +82,7 @@ pub fn row_type(relation: &SystemRelation) -> u32 {
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
-    rows.extend(own_rows(&rows)?);
+    rows.extend(builtin_rows(&rows)?);
     let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
     let mut groups = analyzer_catalog::groups(tables.into_iter(), snapshot)?;
     for kind in [ObjectKind::Type, ObjectKind::View] {
@@ -105,7 +106,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Returns the `pg_type` rows of the built-in types. The SQL analyser library supplies them for a newer PostgreSQL
 /// version, so this function adds and removes row types to match the system relations of PostgreSQL 15.
-fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
+fn builtin_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));
     let (mut rows, number) = (builtin::own_rows(table, "pg_type")?, |value: &Value| value.as_oid().unwrap_or(0));
@@ -120,12 +121,15 @@ fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
         let Some((mut row, mut of_rows)) = element_model.zip(array_model) else { continue };
         let schema = oids::namespace(system_type.schema).unwrap_or(0);
         (row[name], of_rows[name]) = (Value::text(system_type.name), Value::Text(format!("_{}", system_type.name)));
-        for (at, oid) in
-            [(0, system_type.oid), (namespace, schema), (relation, system_type.relation), (array, system_type.array)]
-        {
+        for (at, oid) in [
+            (0, system_type.oid),
+            (namespace, schema),
+            (relation, system_type.relation),
+            (array, system_type.array_oid),
+        ] {
             row[at] = Value::Oid(oid);
         }
-        for (at, oid) in [(0, system_type.array), (namespace, schema), (element, system_type.oid)] {
+        for (at, oid) in [(0, system_type.array_oid), (namespace, schema), (element, system_type.oid)] {
             of_rows[at] = Value::Oid(oid);
         }
         if let Some(base) = system_type.base {

@@ -83,7 +83,7 @@ fn for_each_object<'a, T>(
     read: impl Fn(&pg::AnalyzerCatalog, &'a Object) -> T,
 ) -> SqlResult<Vec<T>> {
     let mut found = Vec::new();
-    for group in groups(snapshot, snapshot.of_kind(kind))? {
+    for group in analyzer_groups(snapshot, snapshot.of_kind(kind))? {
         found.extend(
             group.ids.iter().filter_map(|id| snapshot.object(*id)).map(|object| read(&group.kept.names, object)),
         );
@@ -91,7 +91,7 @@ fn for_each_object<'a, T>(
     Ok(found)
 }
 
-fn groups<'a>(snapshot: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) -> SqlResult<Vec<Group>> {
+fn analyzer_groups<'a>(snapshot: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) -> SqlResult<Vec<Group>> {
     analyzer_catalog::groups(objects.map(|object| object.id), snapshot)
 }
 
@@ -146,7 +146,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
     let says = |object: &&Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
-    for group in groups(snapshot, holders.into_iter().filter(says))? {
+    for group in analyzer_groups(snapshot, holders.into_iter().filter(says))? {
         let is_own =
             |(subject, _): &(Address, &str)| pg::oids::object_of(subject.oid).is_some_and(|id| group.ids.contains(&id));
         all.extend(
@@ -183,7 +183,7 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
 /// Returns the rows that the system table named `table` has for user-defined types. The rows have the columns of
 /// `like`.
 pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> SqlResult<pg::Rows> {
-    builtin::rows_of(&groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
+    builtin::rows_of(&analyzer_groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
 }
 
 /// Returns the address of the table, column, index or constraint that a COMMENT statement names. Fails with 42703 for a

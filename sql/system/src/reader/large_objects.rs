@@ -58,7 +58,7 @@ pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemT
 pub async fn with_comments(descriptions: &SystemTable, objects: &LargeObjects) -> SqlResult<Option<SystemTable>> {
     let row = |(oid, text)| vec![Value::Oid(oid), Value::Oid(PG_LARGEOBJECT), Value::Int4(0), Value::Text(text)];
     let rows = Vec::from_iter(objects.comments().await?.into_iter().map(row));
-    Ok(extended(descriptions, rows))
+    Ok(with_extra_rows(descriptions, rows))
 }
 
 /// Returns a copy of `pg_shdepend` with the owners and grantees of large objects, or `None` if there are none.
@@ -77,10 +77,10 @@ pub async fn with_roles(
             vec![database, class, object, Value::Int4(0), roles, user, kind]
         }));
     }
-    Ok(extended(uses, rows))
+    Ok(with_extra_rows(uses, rows))
 }
 
-fn extended(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
+fn with_extra_rows(table: &SystemTable, rows: Vec<Vec<Value>>) -> Option<SystemTable> {
     (!rows.is_empty()).then(|| {
         let mut table = table.clone();
         table.extend(rows);

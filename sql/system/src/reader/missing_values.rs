@@ -7,7 +7,7 @@ use pg::Value;
 use table::codec::table::value_of;
 
 /// Returns `pg_attribute` with `attmissingval` filled in, as a session with the settings `session_snapshot` shows it.
-pub(super) fn fill(
+pub(super) fn fill_missing_values(
     mut pg_attribute: Arc<SystemTable>,
     snapshot: &CatalogSnapshot,
     session_snapshot: &pg::SessionSnapshot,

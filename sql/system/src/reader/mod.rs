@@ -91,7 +91,7 @@ pub async fn of_scan(
     let table = crate::table(snapshot, schema, name)?;
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
     if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
-        return missing_values::fill(table, snapshot, session_snapshot);
+        return missing_values::fill_missing_values(table, snapshot, session_snapshot);
     }
     if name == "pg_description" {
         return Ok(large_objects::with_comments(&table, &objects()).await?.map_or(table, Arc::new));

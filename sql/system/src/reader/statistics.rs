@@ -43,21 +43,21 @@ pub async fn with_sizes(
 }
 
 /// Returns a one-dimensional array, or NULL if there are no values.
-pub(super) fn list(values: impl Iterator<Item = Value>) -> Value {
+pub(super) fn array_or_null(values: impl Iterator<Item = Value>) -> Value {
     let values = Vec::from_iter(values.map(Some));
     if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array::one(values))) }
 }
 
 /// The distribution of a column or an expression, as the system tables show it.
-pub(super) struct ShownDistribution {
+pub(super) struct DistributionColumns {
     /// `null_frac`, `avg_width` and `n_distinct`.
-    figures: [Value; 3],
-    common: Value,
-    frequencies: Value,
-    bounds: Value,
+    scalar_stats: [Value; 3],
+    most_common_vals: Value,
+    most_common_freqs: Value,
+    histogram_bounds: Value,
     correlation: Option<f32>,
     /// `most_common_elems`, `most_common_elem_freqs` and `elem_count_histogram`.
-    elements: [Value; 3],
+    element_stats: [Value; 3],
     /// The oids of the type and the collation of the values.
     type_and_collation: (u32, u32),
 }
@@ -67,7 +67,7 @@ fn decode(listed: &[Vec<u8>], type_oid: u32, session_snapshot: &SessionSnapshot)
     listed.iter().map(|bytes| pg::io::receive(type_oid, -1, bytes, session_snapshot)).collect()
 }
 
-impl ShownDistribution {
+impl DistributionColumns {
     /// `rows` is the table's number of rows, and `value` returns the value that `distribution` names by a number.
     pub fn new(
         distribution: &Distribution,
@@ -83,7 +83,7 @@ impl ShownDistribution {
                 session_snapshot,
             )
         };
-        let floats = |numbers: &[f32]| list(numbers.iter().copied().map(Value::Float4));
+        let floats = |numbers: &[f32]| array_or_null(numbers.iter().copied().map(Value::Float4));
         let elements = match (&distribution.elements, element_type(type_and_collation.0)) {
             (Some(element_statistics), Some(element)) => [
                 pg::aggregate::value_list(
@@ -100,13 +100,13 @@ impl ShownDistribution {
         let share = distribution.distinct / rows;
         let distinct = if share > 0.1 { -share } else { distribution.distinct };
         let (null_share, width) = (distribution.null_share as f32, distribution.width as i32);
-        Ok(ShownDistribution {
-            figures: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
-            common: listed(&distribution.common)?,
-            frequencies: floats(&distribution.frequencies),
-            bounds: listed(&distribution.bounds)?,
+        Ok(DistributionColumns {
+            scalar_stats: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
+            most_common_vals: listed(&distribution.common)?,
+            most_common_freqs: floats(&distribution.frequencies),
+            histogram_bounds: listed(&distribution.bounds)?,
             correlation: distribution.correlation,
-            elements,
+            element_stats: elements,
             type_and_collation,
         })
     }
@@ -114,20 +114,23 @@ impl ShownDistribution {
     /// Returns the columns of `pg_stats` from `null_frac` on.
     pub fn view_columns(self) -> impl Iterator<Item = Value> {
         let correlation = self.correlation.map_or(Value::Null, Value::Float4);
-        self.figures.into_iter().chain([self.common, self.frequencies, self.bounds, correlation]).chain(self.elements)
+        self.scalar_stats
+            .into_iter()
+            .chain([self.most_common_vals, self.most_common_freqs, self.histogram_bounds, correlation])
+            .chain(self.element_stats)
     }
 
     /// Returns the row of `pg_statistic` for the column `number` of a relation.
     pub fn catalog_row(self, relation: u32, number: i16, inherited: bool) -> Vec<Value> {
         const SLOTS: usize = 5;
         let (equal, less) = pg::statistics::comparison_operators(self.type_and_collation.0);
-        let correlation = list(self.correlation.into_iter().map(Value::Float4));
+        let correlation = array_or_null(self.correlation.into_iter().map(Value::Float4));
         let element = element_type(self.type_and_collation.0);
         let equal_elements = element.map_or(0, |element_oid| pg::statistics::comparison_operators(element_oid).0);
-        let [elements, element_frequencies, count_histogram] = self.elements;
+        let [elements, element_frequencies, count_histogram] = self.element_stats;
         let slots = [
-            (1, equal, self.frequencies, self.common),
-            (2, less, Value::Null, self.bounds),
+            (1, equal, self.most_common_freqs, self.most_common_vals),
+            (2, less, Value::Null, self.histogram_bounds),
             (3, less, correlation, Value::Null),
             (4, equal_elements, element_frequencies, elements),
             (5, equal_elements, count_histogram, Value::Null),
@@ -141,7 +144,7 @@ impl ShownDistribution {
         }));
         slots.resize(SLOTS, [Value::Int2(0), Value::Oid(0), Value::Oid(0), Value::Null, Value::Null]);
         let mut row = vec![Value::Oid(relation), Value::Int2(number), Value::Bool(inherited)];
-        row.extend(self.figures);
+        row.extend(self.scalar_stats);
         for field in 0..slots[0].len() {
             row.extend(slots.iter().map(|slot| slot[field].clone()));
         }
@@ -157,8 +160,8 @@ struct ColumnStatistics {
     column: (i16, String),
     inherited: bool,
     /// The positions of the table's columns that the values tell about.
-    reads: Vec<usize>,
-    distribution: ShownDistribution,
+    source_columns: Vec<usize>,
+    distribution: DistributionColumns,
 }
 
 impl ColumnStatistics {
@@ -178,15 +181,15 @@ impl ColumnStatistics {
         let value = |number: u32| values.get(number as usize).cloned().unwrap_or(Value::Null);
         let type_and_collation = (record.type_oid, collation);
         let distribution =
-            ShownDistribution::new(&record.distribution, record.rows, type_and_collation, &value, session_snapshot)
+            DistributionColumns::new(&record.distribution, record.rows, type_and_collation, &value, session_snapshot)
                 .ok()?;
         let column = (record.number as i16, name);
-        Some(ColumnStatistics { relation, column, inherited: record.inherited, reads, distribution })
+        Some(ColumnStatistics { relation, column, inherited: record.inherited, source_columns: reads, distribution })
     }
 }
 
 /// Returns the statistics of the columns of a table and of its indexes' expressions.
-async fn of_table(
+async fn table_statistics(
     table: &Table,
     session_snapshot: &SessionSnapshot,
     client: &kv::Client,
@@ -206,7 +209,7 @@ pub async fn pg_statistic(
         let row = |statistics: ColumnStatistics| {
             statistics.distribution.catalog_row(statistics.relation.0, statistics.column.0, statistics.inherited)
         };
-        rows.extend(of_table(table, session_snapshot, client).await?.into_iter().map(row).collect());
+        rows.extend(table_statistics(table, session_snapshot, client).await?.into_iter().map(row).collect());
     }
     Ok(rows)
 }
@@ -219,8 +222,8 @@ pub async fn pg_stats(
 ) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
-        let mut columns = of_table(table, session_snapshot, client).await?;
-        columns.retain(|column| snapshot.check_columns(table, &column.reads, acl::SELECT).is_ok());
+        let mut columns = table_statistics(table, session_snapshot, client).await?;
+        columns.retain(|column| snapshot.check_columns(table, &column.source_columns, acl::SELECT).is_ok());
         let row = |statistics: ColumnStatistics| {
             let names = [table.schema.clone(), statistics.relation.1, statistics.column.1].map(Value::Text);
             Vec::from_iter(

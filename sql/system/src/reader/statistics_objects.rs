@@ -15,7 +15,7 @@ use table::statistics::{
     object::{Definition, ObjectStatistics},
 };
 
-use super::statistics::{ShownDistribution, list};
+use super::statistics::{DistributionColumns, array_or_null};
 
 /// The system table that only superusers may read. The two views show a table's data to its owner.
 const DATA: &str = "pg_statistic_ext_data";
@@ -23,7 +23,7 @@ const DATA: &str = "pg_statistic_ext_data";
 pub const NAMES: [&str; 3] = [DATA, "pg_stats_ext", "pg_stats_ext_exprs"];
 
 /// The data of one statistics object, about a table with or without its descendants.
-struct ShownObject<'a> {
+struct StatisticsObjectData<'a> {
     object: &'a Object,
     table: &'a Table,
     definition: &'a Definition,
@@ -61,8 +61,14 @@ pub async fn rows(
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };
-            let shown_object =
-                ShownObject { object, table, definition: &definition, statistics, inherited, session_snapshot };
+            let shown_object = StatisticsObjectData {
+                object,
+                table,
+                definition: &definition,
+                statistics,
+                inherited,
+                session_snapshot,
+            };
             rows.extend(match name {
                 DATA => vec![shown_object.data_row()?],
                 "pg_stats_ext" => vec![shown_object.view_row(&stored_definition, snapshot)?],
@@ -73,9 +79,9 @@ pub async fn rows(
     Ok(rows)
 }
 
-impl ShownObject<'_> {
+impl StatisticsObjectData<'_> {
     /// Lists keys as PostgreSQL does: a column by its `attnum`, and the expressions as -1, -2 and so on.
-    fn numbers(&self, keys: &[u32]) -> String {
+    fn key_attnums(&self, keys: &[u32]) -> String {
         let columns = &self.definition.columns;
         let number = |key: &u32| match columns.get(*key as usize) {
             Some(at) => self.table.columns[*at].id.to_string(),
@@ -85,18 +91,22 @@ impl ShownObject<'_> {
     }
 
     /// Returns the values of the types `pg_ndistinct` and `pg_dependencies`.
-    fn counts_and_dependencies(&self) -> [Value; 2] {
+    fn ndistinct_and_dependencies(&self) -> [Value; 2] {
         let data = &self.statistics.data;
         let counts =
-            data.distinct.iter().map(|distinct| (self.numbers(&distinct.keys), format!("{:.0}", distinct.count)));
+            data.distinct.iter().map(|distinct| (self.key_attnums(&distinct.keys), format!("{:.0}", distinct.count)));
         let dependencies = data.dependencies.iter().map(|dependency| {
-            let key = format!("{} => {}", self.numbers(&dependency.determinant), self.numbers(&[dependency.dependent]));
+            let key = format!(
+                "{} => {}",
+                self.key_attnums(&dependency.determinant),
+                self.key_attnums(&[dependency.dependent])
+            );
             (key, format!("{:.6}", dependency.degree))
         });
         [numbers_by_columns(counts), numbers_by_columns(dependencies)]
     }
 
-    fn items(&self) -> SqlResult<Vec<McvItem>> {
+    fn mcv_items(&self) -> SqlResult<Vec<McvItem>> {
         let item = |combination: &Combination| -> SqlResult<McvItem> {
             let values = self.definition.keys.iter().zip(&combination.values).enumerate().map(|(at, (key, number))| {
                 pg::io::output(key.gives().pg_type.oid(), self.statistics.value(at, *number), self.session_snapshot)
@@ -108,12 +118,12 @@ impl ShownObject<'_> {
     }
 
     /// Returns the distribution of each key that is an expression.
-    fn expressions(&self) -> SqlResult<Vec<ShownDistribution>> {
+    fn expression_distributions(&self) -> SqlResult<Vec<DistributionColumns>> {
         let (data, mut all) = (&self.statistics.data, Vec::new());
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
             let (pg_type, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
             let type_and_collation = (pg_type.oid(), oids::collation_of(pg_type));
-            all.push(ShownDistribution::new(
+            all.push(DistributionColumns::new(
                 &data.keys[at],
                 data.rows as f64,
                 type_and_collation,
@@ -125,23 +135,24 @@ impl ShownObject<'_> {
     }
 
     fn data_row(&self) -> SqlResult<Vec<Value>> {
-        let ([counts, dependencies], items) = (self.counts_and_dependencies(), self.items()?);
+        let ([counts, dependencies], items) = (self.ndistinct_and_dependencies(), self.mcv_items()?);
         let types = Vec::from_iter(
             SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, column_type)| *column_type),
         );
-        let expressions = self.expressions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
+        let expressions =
+            self.expression_distributions()?.into_iter().map(|expression| expression.catalog_row(0, 0, false));
         Ok(vec![
             Value::Oid(pg::oids::oid_of_relation(self.object.id)),
             Value::Bool(self.inherited),
             counts,
             dependencies,
             if items.is_empty() { Value::Null } else { mcv_list(&items) },
-            list(expressions.map(|fields| pg::statistics::row(types.clone(), fields))),
+            array_or_null(expressions.map(|fields| pg::statistics::row(types.clone(), fields))),
         ])
     }
 
     /// Returns the first columns of both views: the names of the table, the object and its owner.
-    fn names(&self, snapshot: &CatalogSnapshot) -> Vec<Value> {
+    fn name_columns(&self, snapshot: &CatalogSnapshot) -> Vec<Value> {
         let (table, object) = (self.table, self.object);
         let owner =
             Securable::object(object).map(|securable| snapshot.roles().name_of(snapshot.protection(&securable).owner));
@@ -150,31 +161,34 @@ impl ShownObject<'_> {
     }
 
     fn view_row(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Value>> {
-        let (mut row, items) = (self.names(snapshot), self.items()?);
+        let (mut row, items) = (self.name_columns(snapshot), self.mcv_items()?);
         let matrix = |cell: fn(&Option<String>) -> Option<Value>| {
             let dims = [items.len(), self.definition.keys.len()].map(|len| ArrayDim { len: len as i32, lower: 1 });
             let values = Vec::from_iter(items.iter().flat_map(|item| &item.values).map(cell));
             if values.is_empty() { Value::Null } else { Value::Array(Box::new(Array { dims: dims.into(), values })) }
         };
         row.extend(
-            [&definition.columns, &definition.expressions].map(|texts| list(texts.iter().cloned().map(Value::Text))),
+            [&definition.columns, &definition.expressions]
+                .map(|texts| array_or_null(texts.iter().cloned().map(Value::Text))),
         );
-        row.extend([list(definition.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
-        row.extend(self.counts_and_dependencies());
+        row.extend([array_or_null(definition.kinds.iter().copied().map(Value::Char)), Value::Bool(self.inherited)]);
+        row.extend(self.ndistinct_and_dependencies());
         row.extend([
             matrix(|value| value.clone().map(Value::Text)),
             matrix(|value| Some(Value::Bool(value.is_none()))),
-            list(items.iter().map(|item| Value::Float8(item.frequency))),
-            list(items.iter().map(|item| Value::Float8(item.base_frequency))),
+            array_or_null(items.iter().map(|item| Value::Float8(item.frequency))),
+            array_or_null(items.iter().map(|item| Value::Float8(item.base_frequency))),
         ]);
         Ok(row)
     }
 
     fn expression_rows(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<pg::Rows> {
-        let row = |(text, distribution): (&String, ShownDistribution)| {
+        let row = |(text, distribution): (&String, DistributionColumns)| {
             let first_values = [Value::Text(text.clone()), Value::Bool(self.inherited)];
-            Vec::from_iter(self.names(snapshot).into_iter().chain(first_values).chain(distribution.view_columns()))
+            Vec::from_iter(
+                self.name_columns(snapshot).into_iter().chain(first_values).chain(distribution.view_columns()),
+            )
         };
-        Ok(definition.expressions.iter().zip(self.expressions()?).map(row).collect())
+        Ok(definition.expressions.iter().zip(self.expression_distributions()?).map(row).collect())
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn dependencies(catalog: &CatalogSnapshot) -> Vec<Dependency> {
 }
 
 /// Describes a system table or view, or one of its columns. Returns `None` for any other address.
-fn system_relation(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
+fn describe_system_relation(catalog: &CatalogSnapshot, address: Address) -> Option<String> {
     let relation =
         pg::relations::all().iter().find(|relation| (PG_CLASS, relation.oid) == (address.class, address.oid))?;
     let is_visible = catalog.schema_of_relation(None, relation.name).unwrap_or(PG_CATALOG) == relation.schema;
@@ -51,7 +51,7 @@ pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option
         let trigger = internal_triggers::with_oid(catalog, address.oid)?;
         return Some(format!("trigger {} on {}", trigger.name(), catalog.described(trigger.table.address())));
     }
-    if let Some(text) = system_relation(catalog, address) {
+    if let Some(text) = describe_system_relation(catalog, address) {
         return Some(text);
     }
     let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;

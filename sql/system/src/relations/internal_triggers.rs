@@ -24,8 +24,8 @@ const UPDATE: Events = (17, "UPDATE");
 const INSERT_OR_UPDATE: Events = (21, "INSERT OR UPDATE");
 
 /// The oid and the name of a trigger's function.
-type Function = (u32, &'static str);
-const UNIQUE_KEY_RECHECK: Function = (1250, "unique_key_recheck");
+type TriggerFunction = (u32, &'static str);
+const UNIQUE_KEY_RECHECK: TriggerFunction = (1250, "unique_key_recheck");
 
 /// An internal trigger.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ pub struct InternalTrigger<'a> {
     /// The oid of the partitioned table's trigger that this one is a copy of, or 0.
     pub parent: u32,
     /// The trigger's name without the oid at its end.
-    prefix: &'static str,
+    name_prefix: &'static str,
     /// The table whose changes fire the trigger.
     pub table: &'a Table,
     /// The table on the other side of a foreign key.
@@ -47,7 +47,7 @@ pub struct InternalTrigger<'a> {
     /// The events that fire the trigger.
     pub events: Events,
     /// The trigger's function.
-    pub function: Function,
+    pub function: TriggerFunction,
     /// When the trigger fires.
     pub deferral: Deferral,
 }
@@ -55,7 +55,7 @@ pub struct InternalTrigger<'a> {
 impl InternalTrigger<'_> {
     /// Returns the trigger's name.
     pub fn name(&self) -> String {
-        format!("{}{}", self.prefix, self.oid)
+        format!("{}{}", self.name_prefix, self.oid)
     }
 
     /// Returns false after DISABLE TRIGGER ALL, which concerns only foreign keys.
@@ -84,15 +84,15 @@ impl InternalTrigger<'_> {
 
 /// Returns the internal triggers that changes of `table` fire.
 pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTrigger<'a>> {
-    let mut triggers = rechecks(table);
+    let mut triggers = recheck_triggers(table);
     for (child, key) in catalog.keys_on(table) {
         if key.parent == table.id && catalog.inherited_key(child, key).is_none() {
-            triggers.extend(actions(child, table, key, key.id, None));
+            triggers.extend(action_triggers(child, table, key, key.id, None));
         }
     }
     for constraint in catalog.partition_constraints(table) {
         let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
-        triggers.extend(actions(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
+        triggers.extend(action_triggers(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
     }
     for key in &table.foreign_keys {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
@@ -104,7 +104,7 @@ pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTri
         triggers.extend(checks.map(|(offset, events, function)| InternalTrigger {
             oid: oids::of(key.id) + offset,
             parent: above.map_or(0, |id| oids::of(id) + offset),
-            prefix: "RI_ConstraintTrigger_c_",
+            name_prefix: "RI_ConstraintTrigger_c_",
             table,
             other: Some(parent),
             constraint: oids::of(key.id),
@@ -126,7 +126,7 @@ pub fn with_oid(catalog: &CatalogSnapshot, oid: u32) -> Option<InternalTrigger<'
 }
 
 /// Returns the triggers on the referenced `table`, for the constraint `id` and its parent constraint.
-fn actions<'a>(
+fn action_triggers<'a>(
     child: &'a Table,
     table: &'a Table,
     key: &ForeignKeyDescriptor,
@@ -147,7 +147,7 @@ fn actions<'a>(
     both.map(|(offset, events, action, function)| InternalTrigger {
         oid: oids::of(id) + offset,
         parent: parent_id.map_or(0, |id| oids::of(id) + offset),
-        prefix: "RI_ConstraintTrigger_a_",
+        name_prefix: "RI_ConstraintTrigger_a_",
         table,
         other: Some(child),
         constraint: oids::of(id),
@@ -159,7 +159,7 @@ fn actions<'a>(
 }
 
 /// Returns the triggers of the table's deferrable primary key, unique and exclusion constraints.
-fn rechecks(table: &Table) -> Vec<InternalTrigger<'_>> {
+fn recheck_triggers(table: &Table) -> Vec<InternalTrigger<'_>> {
     let keys =
         table.indexes.iter().map(|index| (index.id, oids::unique_constraint(index), index.primary, index.deferral));
     let exclusions = table
@@ -169,7 +169,7 @@ fn rechecks(table: &Table) -> Vec<InternalTrigger<'_>> {
     Vec::from_iter(deferrable.map(|(id, constraint, is_primary, deferral)| InternalTrigger {
         oid: oids::of(id) + RECHECK,
         parent: 0,
-        prefix: if is_primary { "PK_ConstraintTrigger_" } else { "Unique_ConstraintTrigger_" },
+        name_prefix: if is_primary { "PK_ConstraintTrigger_" } else { "Unique_ConstraintTrigger_" },
         table,
         other: None,
         constraint,

@@ -4,7 +4,7 @@ use catalog::{CatalogSnapshot, descriptor::expression::KeyClauses, indexes::Inde
 
 /// Returns the oid of an index key's operator class. Release 0.1.0 accepted keys without a fitting class; for those it
 /// returns the default btree class, or else 0.
-pub(crate) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
+pub(crate) fn key_opclass_oid(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let oid = |(method, explicit_class)| {
         snapshot.oid_of_class(snapshot.class_of_stored_key(method, pg_type.oid(), explicit_class).ok()?.class)
     };

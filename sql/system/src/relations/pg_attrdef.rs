@@ -18,10 +18,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             .visible()
             .filter(|(_, column)| column.sequence.is_none())
             .filter_map(|(_, column)| default_of(column))
-            .all(|default_text| is_shown_so(&default_text) && table.family.callable.is_empty())
+            .all(|default_text| is_already_deparsed(&default_text) && table.family.callable.is_empty())
         {
             true => Vec::new(),
-            false => shown_defaults(snapshot, table),
+            false => deparsed_defaults(snapshot, table),
         };
         for (place, (_, column)) in (1..).zip(table.visible()) {
             let Some(default_text) = default_of(column) else { continue };
@@ -58,14 +58,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Returns true if a default expression needs no deparsing, because PostgreSQL would show the same text. That is so for
 /// an integer, a boolean, and a call without arguments.
-fn is_shown_so(stored_text: &str) -> bool {
+fn is_already_deparsed(stored_text: &str) -> bool {
     let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     stored_text.bytes().all(|byte| byte.is_ascii_digit())
         || stored_text.strip_suffix("()").is_some_and(is_word)
         || matches!(stored_text, "true" | "false")
 }
 
-fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
+fn deparsed_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
     let schemas = snapshot.searched().lookup_order();
     let defaults = analyzer_catalog::of_table(table, snapshot)
         .and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));

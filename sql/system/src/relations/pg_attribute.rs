@@ -27,13 +27,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             next = column.id + 1;
         }
         (next..table.next_column_id).for_each(|number| push_dropped(&mut rows, oids::of(table.id), number));
-        push_all(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
+        push_templates(&mut rows, oids::of(table.id), &SYSTEM_COLUMNS);
         indexes::of(table).for_each(|index| push_index(&mut rows, table, &index));
         ToastTable::of(table).into_iter().for_each(|toast| push_toast(&mut rows, toast));
     }
     for sequence in snapshot.sequences() {
-        push_all(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
-        push_all(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
+        push_templates(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
+        push_templates(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
     }
     for view in user_objects::views(snapshot)? {
         let relation = oids::view(view.object.id);
@@ -86,19 +86,20 @@ pub(crate) const TOAST_COLUMNS: [(&str, u32); 3] =
 static SYSTEM_COLUMNS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     use pg::oid::{CID, OID, TID, XID};
     let columns = [("ctid", TID), ("xmin", XID), ("cmin", CID), ("xmax", XID), ("cmax", CID), ("tableoid", OID)];
-    models(&columns, -1, &[("attnotnull", truth(true)), ("attstattarget", int4(0))])
+    template_rows(&columns, -1, &[("attnotnull", truth(true)), ("attstattarget", int4(0))])
 });
 
 static OF_SEQUENCE: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let columns = [("last_value", pg::oid::INT8), ("log_cnt", pg::oid::INT8), ("is_called", pg::oid::BOOL)];
-    models(&columns, 1, &[("attnotnull", truth(true))])
+    template_rows(&columns, 1, &[("attnotnull", truth(true))])
 });
 
-static OF_TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| models(&TOAST_COLUMNS, 1, &[("attstorage", text("p"))]));
+static OF_TOAST: LazyLock<Vec<Vec<Value>>> =
+    LazyLock::new(|| template_rows(&TOAST_COLUMNS, 1, &[("attstorage", text("p"))]));
 
 /// Returns the rows of columns that many relations have, without `attrelid`. `step` is the first `attnum`, and the
 /// difference to the next. Each row gets the values in `common`.
-fn models(columns: &[(&str, u32)], step: i16, common: &[(&str, catalog::types::Datum)]) -> Vec<Vec<Value>> {
+fn template_rows(columns: &[(&str, u32)], step: i16, common: &[(&str, catalog::types::Datum)]) -> Vec<Vec<Value>> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_attribute");
     for (number, (name, type_oid)) in (1i16..).zip(columns) {
         let column_type = PgType::from_oid(*type_oid).unwrap_or(PgType::Unknown).plain();
@@ -109,14 +110,14 @@ fn models(columns: &[(&str, u32)], step: i16, common: &[(&str, catalog::types::D
     rows.into_rows()
 }
 
-fn push_all(rows: &mut SystemTable, relation: u32, models: &[Vec<Value>]) {
+fn push_templates(rows: &mut SystemTable, relation: u32, models: &[Vec<Value>]) {
     models.iter().for_each(|model| rows.push_like(model, &[("attrelid", oid(relation))]));
 }
 
 fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
-    push_all(rows, toast.oid, &OF_TOAST);
-    push_all(rows, toast.oid, &SYSTEM_COLUMNS);
-    push_all(rows, toast.index(), &OF_TOAST[..2]);
+    push_templates(rows, toast.oid, &OF_TOAST);
+    push_templates(rows, toast.oid, &SYSTEM_COLUMNS);
+    push_templates(rows, toast.index(), &OF_TOAST[..2]);
 }
 
 fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
@@ -142,7 +143,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attnotnull", truth(!column.nullable)),
         ("atthasdef", truth(column.default.is_some() || column.generated.is_some())),
         ("atthasmissing", truth(false)),
-        ("attidentity", text(identity(column))),
+        ("attidentity", text(identity_code(column))),
         ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
         ("attisdropped", truth(false)),
         ("attislocal", truth(true)),
@@ -179,7 +180,7 @@ fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
     ]);
 }
 
-fn identity(column: &ColumnDescriptor) -> &'static str {
+fn identity_code(column: &ColumnDescriptor) -> &'static str {
     match column.identity {
         None => "",
         Some(Identity::Always) => "a",
@@ -200,7 +201,7 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             }
         }
         if !relation.is_view {
-            push_all(&mut rows, relation.oid, &SYSTEM_COLUMNS);
+            push_templates(&mut rows, relation.oid, &SYSTEM_COLUMNS);
         }
     }
     for index in super::system_indexes::ALL.iter() {

@@ -34,18 +34,18 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             None => persistence(&sequence.schema, owner.map(|table| &**table)),
         };
         // As in PostgreSQL, a sequence has three columns: last_value, log_cnt and is_called.
-        let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
-        push_relation(&mut rows, &Relation { persistence, ..relation });
+        let relation = PgClassRow { oid, name, namespace, kind: "S", column_count: 3, ..PgClassRow::default() };
+        push_relation(&mut rows, &PgClassRow { persistence, ..relation });
     }
     for user_objects::View { object: view, columns, options, .. } in user_objects::views(snapshot)? {
         let namespace = oids::schema_of(snapshot, &view.schema);
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
         let persistence = persistence(&view.schema, None);
-        let relation = Relation { oid, name, namespace, kind: "v", columns, ..Relation::default() };
+        let relation = PgClassRow { oid, name, namespace, kind: "v", column_count: columns, ..PgClassRow::default() };
         let has_triggers = snapshot.users_of(view.id).any(|dependent| dependent.kind == pg::ObjectKind::Trigger);
         push_relation(
             &mut rows,
-            &Relation {
+            &PgClassRow {
                 persistence,
                 has_triggers,
                 has_rules: true,
@@ -67,17 +67,17 @@ fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static
 
 /// The columns of a `pg_class` row that vary between relations.
 #[derive(Default)]
-struct Relation<'a> {
+struct PgClassRow<'a> {
     oid: u32,
     name: &'a str,
     namespace: u32,
     kind: &'static str,
     /// The oid of the relation's access method.
-    method: u32,
-    columns: usize,
+    access_method: u32,
+    column_count: usize,
     has_index: bool,
     /// The number of the relation's CHECK constraints.
-    checks: usize,
+    check_count: usize,
     /// The table has triggers, or is on either side of a foreign key, which PostgreSQL implements with triggers.
     has_triggers: bool,
     has_rules: bool,
@@ -85,12 +85,12 @@ struct Relation<'a> {
     /// `relpersistence`; `None` for a permanent relation.
     persistence: Option<&'static str>,
     /// The table's partitioning and inheritance relationships.
-    family: Option<&'a TableRelationships>,
+    relationships: Option<&'a TableRelationships>,
     /// `reloptions`, each as `name=value`, with commas between.
     options: Option<&'a str>,
 }
 
-impl Relation<'_> {
+impl PgClassRow<'_> {
     fn is_table(&self) -> bool {
         matches!(self.kind, "r" | "p" | "m")
     }
@@ -101,17 +101,20 @@ fn has_subclass(family: &TableRelationships) -> bool {
     !family.children.is_empty() || family.has_annotation(AnnotationKind::FormerChild)
 }
 
-fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
-    let partition = relation.family.and_then(|family| family.partition.as_ref());
+fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
+    let partition = relation.relationships.and_then(|family| family.partition.as_ref());
     let has_type = matches!(relation.kind, "r" | "p" | "v" | "m");
     rows.push(&[
         ("oid", oid(relation.oid)),
         ("relname", text(relation.name)),
         ("relnamespace", oid(relation.namespace)),
         ("reltype", oid(if has_type { pg::oids::row_type(relation.oid) } else { 0 })),
-        ("reloftype", oid(relation.family.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0))),
+        (
+            "reloftype",
+            oid(relation.relationships.and_then(TableRelationships::of_type).filter(|_| has_type).unwrap_or(0)),
+        ),
         ("relowner", oid(oids::OWNER)),
-        ("relam", oid(relation.method)),
+        ("relam", oid(relation.access_method)),
         ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),
         ("reltablespace", oid(0)),
         ("relpages", int4(0)),
@@ -122,14 +125,14 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
         ("relisshared", truth(false)),
         ("relpersistence", text(relation.persistence.unwrap_or("p"))),
         ("relkind", text(relation.kind)),
-        ("relnatts", int2(relation.columns as i16)),
-        ("relchecks", int2(relation.checks as i16)),
+        ("relnatts", int2(relation.column_count as i16)),
+        ("relchecks", int2(relation.check_count as i16)),
         ("relhasrules", truth(relation.has_rules)),
         ("relhastriggers", truth(relation.has_triggers)),
-        ("relhassubclass", truth(relation.family.is_some_and(has_subclass))),
+        ("relhassubclass", truth(relation.relationships.is_some_and(has_subclass))),
         ("relrowsecurity", truth(relation.row_security)),
         ("relforcerowsecurity", truth(false)),
-        ("relispopulated", truth(relation.family.is_none_or(|family| family.materialized != Some(false)))),
+        ("relispopulated", truth(relation.relationships.is_none_or(|family| family.materialized != Some(false)))),
         ("relreplident", text(if relation.is_table() { "d" } else { "n" })),
         ("relispartition", truth(partition.is_some())),
         ("relrewrite", oid(0)),
@@ -149,15 +152,15 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     for relation in pg::relations::all() {
         push_relation(
             &mut rows,
-            &Relation {
+            &PgClassRow {
                 oid: relation.oid,
                 name: relation.name,
                 namespace: oids::namespace(relation.schema).unwrap_or(0),
                 kind: if relation.is_view { "v" } else { "r" },
-                method: if relation.is_view { 0 } else { oids::HEAP },
-                columns: relation.columns.len(),
+                access_method: if relation.is_view { 0 } else { oids::HEAP },
+                column_count: relation.columns.len(),
                 has_rules: relation.is_view,
-                ..Relation::default()
+                ..PgClassRow::default()
             },
         );
         let has_index = super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid);
@@ -174,7 +177,15 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
         let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
         push_relation(
             &mut rows,
-            &Relation { oid, name, namespace, kind: "i", method: oids::BTREE, columns, ..Relation::default() },
+            &PgClassRow {
+                oid,
+                name,
+                namespace,
+                kind: "i",
+                access_method: oids::BTREE,
+                column_count: columns,
+                ..PgClassRow::default()
+            },
         );
     }
     rows.into_rows()
@@ -192,7 +203,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             .join(",");
     push_relation(
         rows,
-        &Relation {
+        &PgClassRow {
             oid: oids::of(table.id),
             name: &table.name,
             namespace,
@@ -201,14 +212,14 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
                 None if partitioned => "p",
                 None => "r",
             },
-            method: if partitioned { 0 } else { oids::HEAP },
-            columns: table.next_column_id.saturating_sub(1) as usize,
+            access_method: if partitioned { 0 } else { oids::HEAP },
+            column_count: table.next_column_id.saturating_sub(1) as usize,
             has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
-            checks: table.checks.len(),
+            check_count: table.checks.len(),
             has_triggers: table.is_linked() || table.has_deferrable_index() || snapshot.has_triggers(table.id),
             has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
             row_security: table.family.row_security,
-            family: Some(&table.family),
+            relationships: Some(&table.family),
             persistence,
             options: Some(&*options).filter(|all| !all.is_empty()),
         },
@@ -228,8 +239,17 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let options = Some(options.as_str()).filter(|options| !options.is_empty());
         let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
-        let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };
-        push_relation(rows, &Relation { persistence, options, ..relation });
+        let relation = PgClassRow {
+            oid,
+            name,
+            namespace,
+            kind,
+            access_method: method,
+            column_count: columns,
+            relationships: family,
+            ..PgClassRow::default()
+        };
+        push_relation(rows, &PgClassRow { persistence, options, ..relation });
         rows.amend(&[("relispartition", truth(members.iter().any(|member| member.own.oid == oid)))]);
         let has_members = |id: u32| {
             table.annotation(AnnotationKind::FormerIndexChild, id).is_some()
@@ -243,7 +263,16 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
 static TOAST: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
     for (kind, method, columns) in [("t", oids::HEAP, 3), ("i", oids::BTREE, 2)] {
-        push_relation(&mut rows, &Relation { kind, method, columns, has_index: kind == "t", ..Relation::default() });
+        push_relation(
+            &mut rows,
+            &PgClassRow {
+                kind,
+                access_method: method,
+                column_count: columns,
+                has_index: kind == "t",
+                ..PgClassRow::default()
+            },
+        );
     }
     rows.into_rows()
 });

@@ -12,7 +12,7 @@ use catalog::{
     types::Datum,
 };
 
-use crate::{builtin, functions::expression_of, objects::user_objects};
+use crate::{builtin, functions::expression_placeholder, objects::user_objects};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
@@ -46,18 +46,18 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                 truth(check.map_or_else(|| !is_copy_of_key(table, name, parents), |check| check.no_inherit)),
             ),
             ("conkey", columns),
-            ("conbin", check.map_or(Datum::Null, |_| text(expression_of(id)))),
+            ("conbin", check.map_or(Datum::Null, |_| text(expression_placeholder(id)))),
             ("conexclop", exclusions::operators(table, id)),
         ]);
     };
     for table in snapshot.tables() {
         if let Some(name) = &table.primary_key {
-            let columns = numbers(table, table.key.iter().copied());
+            let columns = attnum_array(table, table.key.iter().copied());
             let how = ("p", Deferral::Never);
             push(table, oids::primary_constraint(table), name, how, oids::primary_index(table), columns);
         }
         for index in table.indexes.iter().filter(|index| index.constraint) {
-            let columns = numbers(table, index.columns.iter().map(|column| column.at));
+            let columns = attnum_array(table, index.columns.iter().map(|column| column.at));
             let how = (if index.primary { "p" } else { "u" }, index.deferral);
             push(table, oids::unique_constraint(index), &index.name, how, oids::of(index.id), columns);
         }
@@ -66,7 +66,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push(table, oids::exclusion_constraint(index), &index.name, how, oids::of(index.id), columns);
         }
         for check in &table.checks {
-            let columns = numbers(table, table.read_by(&check.expr).into_iter());
+            let columns = attnum_array(table, table.read_by(&check.expr).into_iter());
             push(table, oids::of(check.id), &check.name, ("c", Deferral::Never), 0, columns);
         }
     }
@@ -123,17 +123,17 @@ fn push_foreign_key(
         ("coninhcount", int4(above.is_some().into())),
         ("conislocal", truth(above.is_none())),
         ("connoinherit", truth(above.is_none() && table.family.partitioned_by.is_none())),
-        ("conkey", numbers(table, key.columns.iter().copied())),
+        ("conkey", attnum_array(table, key.columns.iter().copied())),
         (
             "confdelsetcols",
-            if key.set_on_delete.is_empty() { Datum::Null } else { numbers(table, key.set_by(true).into_iter()) },
+            if key.set_on_delete.is_empty() { Datum::Null } else { attnum_array(table, key.set_by(true).into_iter()) },
         ),
-        ("confkey", numbers(parent, key.referenced.iter().copied())),
+        ("confkey", attnum_array(parent, key.referenced.iter().copied())),
     ]);
 }
 
 /// Formats the `attnum` values of the columns at these positions as an array literal, such as `{1,3}`.
-fn numbers(table: &TableDescriptor, positions: impl Iterator<Item = usize>) -> Datum {
+fn attnum_array(table: &TableDescriptor, positions: impl Iterator<Item = usize>) -> Datum {
     let numbers: Vec<String> = positions.map(|at| table.columns[at].id.to_string()).collect();
     text(format!("{{{}}}", numbers.join(",")))
 }

@@ -21,7 +21,7 @@ use crate::functions::FORMS;
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for table in snapshot.tables() {
-        indexes::of(table).for_each(|index| push(&mut rows, snapshot, table, &index));
+        indexes::of(table).for_each(|index| push_index(&mut rows, snapshot, table, &index));
     }
     push_toast_indexes(&mut rows, snapshot);
     Ok(rows)
@@ -34,7 +34,7 @@ fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
     model.push(&[("indnatts", int2(2)), ("indnkeyatts", int2(2))]);
     for (name, numbers) in [("indkey", [1, 2]), ("indcollation", [0, 0]), ("indclass", CLASSES), ("indoption", [0, 0])]
     {
-        model.amend(&[(name, vector(numbers.into_iter()))]);
+        model.amend(&[(name, format_vector(numbers.into_iter()))]);
     }
     let set = ["indisunique", "indisprimary", "indimmediate", "indisvalid", "indisready", "indislive"];
     let unset = ["indnullsnotdistinct", "indisexclusion", "indisclustered", "indcheckxmin", "indisreplident"];
@@ -46,7 +46,7 @@ fn push_toast_indexes(rows: &mut SystemTable, snapshot: &CatalogSnapshot) {
 }
 
 /// Formats numbers as an `int2vector` or `oidvector`, that is, separated by spaces.
-fn vector(numbers: impl Iterator<Item = u32>) -> Datum {
+fn format_vector(numbers: impl Iterator<Item = u32>) -> Datum {
     text(Vec::from_iter(numbers.map(|number| number.to_string())).join(" "))
 }
 
@@ -71,7 +71,7 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
     }
 }
 
-fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
+fn push_index(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
     let deparsed = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
     let expression_datum = |expression: Option<&ShownExpression>| {
@@ -99,10 +99,13 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisready", truth(table.is_ready_index(id))),
         ("indislive", truth(true)),
         ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
-        ("indkey", vector(index.columns.iter().map(|column| column.number))),
-        ("indcollation", vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
-        ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),
-        ("indoption", vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
+        ("indkey", format_vector(index.columns.iter().map(|column| column.number))),
+        ("indcollation", format_vector((0..keys().count()).map(|at| collation(snapshot, table, index, at)))),
+        (
+            "indclass",
+            format_vector(keys().map(|(pg_type, key)| opclasses::key_opclass_oid(snapshot, index, pg_type, key))),
+        ),
+        ("indoption", format_vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
         ("indexprs", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.expressions.as_ref()))),
         ("indpred", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.predicate.as_ref()))),
     ]);

@@ -70,7 +70,7 @@ pub(crate) fn key_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor
 }
 
 /// Implements `pg_get_partition_constraintdef`. Returns `None` if the table is no partition.
-pub(crate) fn constraint(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<Option<String>> {
+pub(crate) fn constraint_definition(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<Option<String>> {
     let Some(partition) = &table.family.partition else { return Ok(None) };
     let ancestors = || std::iter::successors(snapshot.partitioned(table.id), |above| snapshot.partitioned(above.id));
     if !ancestors().any(|above| depends_on_path(above)) {

@@ -23,27 +23,27 @@ pub(crate) struct SystemIndex {
     /// The oid of the index's constraint, or 0.
     constraint: u32,
     /// For the keys: column numbers, names of operator classes, collations and stored types, separated by spaces.
-    vectors: [&'static str; 4],
+    key_vectors: [&'static str; 4],
 }
 
 /// All indexes of system tables.
 pub(crate) static ALL: LazyLock<Vec<SystemIndex>> =
-    LazyLock::new(|| include_str!("system_indexes.txt").lines().filter_map(read).collect());
+    LazyLock::new(|| include_str!("system_indexes.txt").lines().filter_map(parse_line).collect());
 
-fn read(line: &'static str) -> Option<SystemIndex> {
+fn parse_line(line: &'static str) -> Option<SystemIndex> {
     let [oid, name, table, kind, constraint, keys, classes, collations, types] = Vec::from_iter(line.split(','))[..]
     else {
         return None;
     };
     let table = relations::all().iter().find(|relation| table.parse() == Ok(relation.oid))?;
     let (oid, constraint) = (oid.parse().ok()?, constraint.parse().ok()?);
-    Some(SystemIndex { oid, name, table, kind, constraint, vectors: [keys, classes, collations, types] })
+    Some(SystemIndex { oid, name, table, kind, constraint, key_vectors: [keys, classes, collations, types] })
 }
 
 impl SystemIndex {
     /// Returns the name and the type oid of each column of the index.
     pub fn columns(&self) -> impl Iterator<Item = (&'static str, u32)> {
-        self.vectors[0].split(' ').zip(self.vectors[3].split(' ')).filter_map(|(number, of)| {
+        self.key_vectors[0].split(' ').zip(self.key_vectors[3].split(' ')).filter_map(|(number, of)| {
             Some((self.table.columns.get(number.parse::<usize>().ok()? - 1)?.0, of.parse().ok()?))
         })
     }
@@ -75,7 +75,7 @@ pub(crate) fn constraint_definition(oid: u32) -> Option<String> {
 pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for index in ALL.iter() {
-        let (count, [keys, classes, collations, _]) = (index.columns().count(), index.vectors);
+        let (count, [keys, classes, collations, _]) = (index.columns().count(), index.key_vectors);
         rows.push(&[
             ("indexrelid", oid(index.oid)),
             ("indrelid", oid(index.table.oid)),
@@ -85,7 +85,7 @@ pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             ("indisprimary", truth(index.kind == "p")),
             ("indkey", text(keys)),
             ("indcollation", text(collations)),
-            ("indclass", text(Vec::from_iter(classes.split(' ').map(own_class)).join(" "))),
+            ("indclass", text(Vec::from_iter(classes.split(' ').map(builtin_opclass_oid)).join(" "))),
             ("indoption", text(vec!["0"; count].join(" "))),
         ]);
         rows.amend(&["indimmediate", "indisvalid", "indisready", "indislive"].map(|column| (column, truth(true))));
@@ -96,7 +96,7 @@ pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 });
 
 /// Returns the oid of the built-in btree class with this name.
-fn own_class(name: &str) -> String {
+fn builtin_opclass_oid(name: &str) -> String {
     pg::index_classes::of_method("btree").find(|class| class.name == name).map_or(0, |class| class.oid).to_string()
 }
 
@@ -114,7 +114,7 @@ pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             ("conrelid", oid(index.table.oid)),
             ("conindid", oid(index.oid)),
             ("coninhcount", int4(0)),
-            ("conkey", text(format!("{{{}}}", index.vectors[0].replace(' ', ",")))),
+            ("conkey", text(format!("{{{}}}", index.key_vectors[0].replace(' ', ",")))),
         ]);
         rows.amend(&["convalidated", "conislocal", "connoinherit"].map(|column| (column, truth(true))));
         rows.amend(&["contypid", "conparentid", "confrelid"].map(|column| (column, oid(0))));

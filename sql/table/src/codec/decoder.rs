@@ -14,7 +14,7 @@ use super::{
     IndexCodec, Shards,
     key::{self, KeyColumn},
     row::{self, Fields, Payload, StoredValue},
-    table::{is_in_key, value_of},
+    table::{is_decodable_from_key, value_of},
 };
 
 /// Maximum number of cached labels for one enum column. The cache is searched linearly.
@@ -24,7 +24,7 @@ const MAX_LABELS: usize = 32;
 #[derive(Clone, Copy, Debug)]
 struct KeyTarget {
     /// The column's position in the key.
-    place: usize,
+    key_position: usize,
     slot: usize,
     column_type: ColumnType,
 }
@@ -48,8 +48,11 @@ impl KeyDecoder {
             let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
             // Leave the primary key columns to the row key's decoder. In an index key, long values may be truncated.
             let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
-            let target =
-                |(at, slot): (usize, usize)| KeyTarget { place, slot, column_type: table.columns[at].column_type };
+            let target = |(at, slot): (usize, usize)| KeyTarget {
+                key_position: place,
+                slot,
+                column_type: table.columns[at].column_type,
+            };
             decoder.targets.extend(wanted_columns.extract_if(.., is_here).map(target));
         }
         decoder
@@ -60,7 +63,7 @@ impl KeyDecoder {
     pub fn decode(&self, key: &[u8], out: &mut [Value]) -> SqlResult<()> {
         let (mut rest, mut place) = (self.shards.values_in(key), 0);
         for target in &self.targets {
-            while place < target.place {
+            while place < target.key_position {
                 key::skip(&mut rest, self.columns[place])?;
                 place += 1;
             }
@@ -86,9 +89,9 @@ struct FieldTarget {
     column_type: ColumnType,
     is_opaque: bool,
     /// The value for rows that predate the column: the default at the time of ADD COLUMN, encoded as a one-column row.
-    missing: Option<bytes::Bytes>,
+    missing_value: Option<bytes::Bytes>,
     /// For an enum column: a cache from a label's stored bytes to its decoded value. See [`RowDecoder::learn_labels`].
-    labels: Vec<(Vec<u8>, Value)>,
+    enum_label_cache: Vec<(Vec<u8>, Value)>,
 }
 
 /// Decodes chosen columns of one table's rows.
@@ -107,8 +110,8 @@ impl RowDecoder {
         key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
         for (at, slot) in wanted_columns {
             let (column, column_type) = (&table.columns[at], table.columns[at].column_type);
-            match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_in_key(column)) {
-                Some(place) => key.targets.push(KeyTarget { place, slot, column_type }),
+            match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_decodable_from_key(column)) {
+                Some(place) => key.targets.push(KeyTarget { key_position: place, slot, column_type }),
                 None => {
                     let (is_opaque, missing) = (column_type.is_opaque(), column.missing.clone());
                     fields.push(FieldTarget {
@@ -116,13 +119,13 @@ impl RowDecoder {
                         slot,
                         column_type,
                         is_opaque,
-                        missing,
-                        labels: Vec::new(),
+                        missing_value: missing,
+                        enum_label_cache: Vec::new(),
                     });
                 }
             }
         }
-        key.targets.sort_unstable_by_key(|target| target.place);
+        key.targets.sort_unstable_by_key(|target| target.key_position);
         fields.sort_unstable_by_key(|target| target.id);
         RowDecoder { key, fields }
     }
@@ -147,8 +150,8 @@ impl RowDecoder {
                 field = fields.next_field()?;
             }
             let out = &mut out[target.slot];
-            match (field, &target.missing) {
-                (Some((id, payload)), _) if id == target.id => target.assign(payload, out)?,
+            match (field, &target.missing_value) {
+                (Some((id, payload)), _) if id == target.id => target.decode_into(payload, out)?,
                 (_, Some(missing)) => {
                     *out = values::value(&value_of(missing, target.column_type)?, target.column_type)?
                 }
@@ -161,7 +164,9 @@ impl RowDecoder {
     /// Caches the enum labels that occur in the stored row `value`, which saves their lookup in later rows. The cache
     /// is never invalidated, so use this only on a decoder that lives for one statement.
     pub fn learn_labels(&mut self, value: &[u8]) -> SqlResult<()> {
-        for target in self.fields.iter_mut().filter(|target| target.is_opaque && target.labels.len() < MAX_LABELS) {
+        for target in
+            self.fields.iter_mut().filter(|target| target.is_opaque && target.enum_label_cache.len() < MAX_LABELS)
+        {
             if target.column_type.pg_type.row().category != 'E' {
                 continue;
             }
@@ -169,9 +174,11 @@ impl RowDecoder {
             while let Some(field) = fields.next_field()? {
                 if let (id, Payload::Bytes(bytes)) = field
                     && id == target.id
-                    && target.labels.iter().all(|(candidate, _)| candidate != bytes)
+                    && target.enum_label_cache.iter().all(|(candidate, _)| candidate != bytes)
                 {
-                    target.labels.push((bytes.to_vec(), values::opaque_value(bytes, target.column_type.pg_type)?));
+                    target
+                        .enum_label_cache
+                        .push((bytes.to_vec(), values::opaque_value(bytes, target.column_type.pg_type)?));
                 }
             }
         }
@@ -181,7 +188,7 @@ impl RowDecoder {
 
 impl FieldTarget {
     #[inline]
-    fn assign(&self, payload: Payload<'_>, out: &mut Value) -> SqlResult<()> {
+    fn decode_into(&self, payload: Payload<'_>, out: &mut Value) -> SqlResult<()> {
         *out = match (self.column_type.pg_type, payload) {
             (PgType::Int8, Payload::Varint(number)) => Value::Int8(number),
             (PgType::Int4, Payload::Varint(number)) if let Ok(number) = number.try_into() => Value::Int4(number),
@@ -197,7 +204,7 @@ impl FieldTarget {
                 Value::Text(text.to_owned())
             }
             (pg_type, Payload::Bytes(bytes)) if self.is_opaque => {
-                match self.labels.iter().find(|(candidate, _)| candidate == bytes) {
+                match self.enum_label_cache.iter().find(|(candidate, _)| candidate == bytes) {
                     Some((_, value)) => value.clone(),
                     None => values::opaque_value(bytes, pg_type)?,
                 }

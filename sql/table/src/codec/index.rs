@@ -47,7 +47,7 @@ pub use self::exclusion::{ExclusionKey, GuardKeys};
 use super::{
     Shards,
     key::{self, KeyColumn},
-    table::{bounded, stored_key},
+    table::{check_key_length, stored_key},
     vector,
 };
 use crate::expression::{Evaluator, Expression};
@@ -149,7 +149,7 @@ pub struct IndexCodec {
     /// stores its row's key without the shard byte, so the byte must be recomputed.
     row_shards: Option<(Shards, KeyColumn)>,
     /// The compiled expressions of an expression, partial or inverted index, or the error if they no longer compile.
-    computed: Option<Arc<SqlResult<IndexExpressions>>>,
+    expressions: Option<Arc<SqlResult<IndexExpressions>>>,
     /// Set for a vector index, whose keys have no columns besides the row key.
     vector: Option<VectorIndex>,
 }
@@ -189,7 +189,7 @@ impl TermKind {
     /// Returns the kind of terms for each key of an index.
     fn of_keys(index: &ExpressionIndex, keys: &[Expression]) -> Vec<Option<Self>> {
         if index.entries != IndexEntryKind::ClassTerms {
-            return keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())).collect();
+            return keys.iter().map(|key| TermKind::for_entry_kind(index.entries, key.gives().pg_type.oid())).collect();
         }
         let kind = |(key, clauses): (&Expression, catalog::descriptor::expression::KeyClauses)| {
             let type_oid = key.gives().pg_type.oid();
@@ -203,13 +203,13 @@ impl TermKind {
                 _ if index.method() == "hash" => scalar,
                 _ if pg::extents::is_range(type_oid) => Some(TermKind::Ranges),
                 _ if pg::eval::class_terms::is_path(type_oid) => Some(TermKind::Path),
-                _ => TermKind::of(IndexEntryKind::SpatialTerms, type_oid).or(scalar),
+                _ => TermKind::for_entry_kind(IndexEntryKind::SpatialTerms, type_oid).or(scalar),
             }
         };
         keys.iter().zip(index.clauses().keys).map(kind).collect()
     }
 
-    fn of(entries: IndexEntryKind, type_oid: u32) -> Option<Self> {
+    fn for_entry_kind(entries: IndexEntryKind, type_oid: u32) -> Option<Self> {
         match entries {
             IndexEntryKind::SpatialTerms if pg::spatial_terms::has(type_oid) => Some(TermKind::Spatial),
             IndexEntryKind::Terms | IndexEntryKind::SpatialTerms if pg::terms::has(type_oid) => Some(TermKind::Parts),
@@ -227,12 +227,12 @@ struct IndexExpressions {
     sort_types: Vec<Option<u32>>,
     predicate: Option<Expression>,
     labels: Vec<String>,
-    inverted: bool,
+    is_inverted: bool,
     terms: Vec<Option<TermKind>>,
     /// The definition that the planner matches against queries. `None` if an expression is not immutable.
     definition: Option<IndexDefinition>,
     /// The operators of the exclusion constraint that the index belongs to.
-    exclusion: Option<exclusion::Comparisons>,
+    exclusion: Option<exclusion::ExclusionOperators>,
 }
 
 fn sort_type(column_type: ColumnType, order: KeyOrder) -> Option<u32> {
@@ -251,18 +251,30 @@ impl IndexExpressions {
         let inverted =
             matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms | IndexEntryKind::ClassTerms);
         let terms = TermKind::of_keys(index, &keys);
-        let exclusion =
-            index.exclusion.as_ref().map(|exclusion| exclusion::Comparisons::new(exclusion, &keys)).transpose()?;
+        let exclusion = index
+            .exclusion
+            .as_ref()
+            .map(|exclusion| exclusion::ExclusionOperators::new(exclusion, &keys))
+            .transpose()?;
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
-            keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
-            predicate: predicate.as_ref().map(|predicate| predicate.folded(pg::fold::condition)),
+            keys: keys.iter().map(|key| key.fold_constants(pg::fold::expression)).collect(),
+            predicate: predicate.as_ref().map(|predicate| predicate.fold_constants(pg::fold::condition)),
             inverted,
             terms: terms.clone(),
         });
         let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
         let sort_types =
             keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
-        Ok(IndexExpressions { keys, sort_types, predicate, labels, inverted, terms, definition, exclusion })
+        Ok(IndexExpressions {
+            keys,
+            sort_types,
+            predicate,
+            labels,
+            is_inverted: inverted,
+            terms,
+            definition,
+            exclusion,
+        })
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expression> {
@@ -271,7 +283,7 @@ impl IndexExpressions {
 
     /// Converts `datum`, the value of the index key at position `place`, to its stored form: the value itself, or its
     /// order-preserving sort key.
-    fn stored(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
+    fn to_stored_form(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
         let Some(sort_type) = self.sort_types[place].filter(|_| !datum.is_null()) else { return Ok(datum) };
         Ok(Datum::Bytea(
             pg::eval::stored_sort_key(sort_type, &values::value(&datum, self.keys[place].gives())?)?.into(),
@@ -280,17 +292,18 @@ impl IndexExpressions {
 
     /// Evaluates the index expressions for `row`, and returns the key values of each resulting entry. A partial index
     /// may yield no entry, and an inverted index many.
-    fn of(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
+    fn evaluate_keys(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
         if let Some(predicate) = &self.predicate
             && predicate.eval(row, evaluator)? != Datum::Bool(true)
         {
             return Ok(Vec::new());
         }
-        if !self.inverted {
-            let columns = self.keys.iter().enumerate().map(|(at, key)| self.stored(at, key.eval(row, evaluator)?));
+        if !self.is_inverted {
+            let columns =
+                self.keys.iter().enumerate().map(|(at, key)| self.to_stored_form(at, key.eval(row, evaluator)?));
             return Ok(vec![columns.collect::<SqlResult<_>>()?]);
         }
-        let mut all = self.check_entries(row, evaluator)?;
+        let mut all = self.exclusion_entries(row, evaluator)?;
         for (at, key) in self.keys.iter().enumerate() {
             let Some(kind) = self.terms[at] else { continue };
             let value = values::value(&key.eval(row, evaluator)?, key.gives())?;
@@ -349,7 +362,7 @@ impl IndexCodec {
     /// Creates the codec of a plain secondary index.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let (form, row_shards) = (KeyForm::secondary(table, index), row_shards(table));
-        IndexCodec { form, row_shards, descriptor: index.clone(), computed: None, vector: None }
+        IndexCodec { form, row_shards, descriptor: index.clone(), expressions: None, vector: None }
     }
 
     /// Creates the codec of an expression, partial or inverted index, and compiles its expressions.
@@ -366,7 +379,7 @@ impl IndexCodec {
         });
         let types: Vec<PgType> = match &computed {
             _ if index.entries == IndexEntryKind::Vectors => Vec::new(),
-            Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
+            Ok(computed) if computed.is_inverted => vec![PgType::Int2, PgType::Bytea],
             // Take the key types from the compiled expressions. The types in the descriptor may predate an ALTER COLUMN
             // TYPE.
             Ok(computed) => {
@@ -399,27 +412,27 @@ impl IndexCodec {
             hash_shards: 0,
         };
         let form = KeyForm { storage_id: table.storage_id, index: index.id, columns, shards: Shards::default() };
-        IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)), vector }
+        IndexCodec { descriptor, form, row_shards: row_shards(table), expressions: Some(Arc::new(computed)), vector }
     }
 
     /// Returns the key expressions of an expression index as error messages show them. `None` for a plain index.
     pub fn labels(&self) -> Option<&[String]> {
-        self.compiled().map(|computed| computed.labels.as_slice())
+        self.compiled_expressions().map(|computed| computed.labels.as_slice())
     }
 
-    fn compiled(&self) -> Option<&IndexExpressions> {
-        self.computed.as_deref()?.as_ref().ok()
+    fn compiled_expressions(&self) -> Option<&IndexExpressions> {
+        self.expressions.as_deref()?.as_ref().ok()
     }
 
     /// Fails if the index has key expressions or a predicate that do not compile.
     pub fn check(&self) -> SqlResult<()> {
-        self.computed.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
+        self.expressions.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
     }
 
     /// Returns an expression or partial index's definition for the planner. `None` if its expressions are not
     /// immutable.
     pub fn definition(&self) -> Option<&IndexDefinition> {
-        self.compiled()?.definition.as_ref()
+        self.compiled_expressions()?.definition.as_ref()
     }
 
     /// Returns the definition of a vector index; `None` for any other index.
@@ -430,18 +443,18 @@ impl IndexCodec {
     /// Whether an expression of the index calls a user-defined function. If such a function's results change, the index
     /// has stale entries until REINDEX. So scans of it fetch and recheck each row.
     pub fn calls_users(&self) -> bool {
-        self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
+        self.compiled_expressions().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
 
     /// Returns the type of a key of an expression, partial or inverted index.
     pub fn key_type(&self, key: usize) -> Option<ColumnType> {
-        self.compiled()?.keys.get(key).map(Expression::gives)
+        self.compiled_expressions()?.keys.get(key).map(Expression::gives)
     }
 
     /// If key number `key` of an expression or partial index is a plain column, returns that column's position in the
     /// table.
     pub fn key_column(&self, key: usize) -> Option<usize> {
-        self.compiled()?.keys.get(key)?.as_column()
+        self.compiled_expressions()?.keys.get(key)?.as_column()
     }
 
     /// Returns the longest prefix of the index's columns that lies within `columns`, as positions in the table. The
@@ -456,7 +469,7 @@ impl IndexCodec {
             let (key, column) = (self.form.columns[place].1, KeyColumn::of(&table.columns[at]));
             key.collator == column.collator || !(key.merges_texts() || column.merges_texts())
         };
-        let position = |place| match self.computed {
+        let position = |place| match self.expressions {
             None => Some(self.form.position(place)),
             Some(_) => self.key_column(place).filter(|at| has_all_rows && has_same_equality(place, *at)),
         };
@@ -466,17 +479,17 @@ impl IndexCodec {
     /// Returns the key prefix of the entries with these values in the [`IndexCodec::leading_columns`]. Different long
     /// texts may share a prefix, because they are truncated. Fails with 54000 if the prefix is too long.
     pub fn prefix_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
-        let Some(computed) = self.compiled() else { return self.form.key_of(&values) };
+        let Some(computed) = self.compiled_expressions() else { return self.form.key_of(&values) };
         let columns = values.into_iter().zip(&self.form.columns);
-        let stored =
-            columns.map(|(value, (place, column))| Ok(self.shortened(computed.stored(*place, value)?, *column)));
+        let stored = columns
+            .map(|(value, (place, column))| Ok(self.truncate_text(computed.to_stored_form(*place, value)?, *column)));
         self.form.key_of(&stored.collect::<SqlResult<Vec<_>>>()?)
     }
 
     /// Whether two versions of a row differ in a column that this index depends on.
     pub fn is_affected(&self, old: &[Datum], new: &[Datum]) -> bool {
         let differs = |at: usize| !is_identical(&old[at], &new[at]);
-        match self.computed.as_deref() {
+        match self.expressions.as_deref() {
             None => self.form.columns.iter().any(|(at, _)| differs(*at)),
             Some(Ok(computed)) => computed.expressions().flat_map(Expression::columns).any(differs),
             Some(Err(_)) => true,
@@ -492,12 +505,12 @@ impl IndexCodec {
     /// Returns the number of characters to which this index truncates the texts in `column`, or `None` if it stores
     /// them whole. Values of type `character` are never truncated, because that could change their sort order.
     pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
-        (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks() && column.collator.is_none())
+        (self.expressions.is_some() && !self.descriptor.unique && !column.trims_blanks() && column.collator.is_none())
             .then_some(KEPT_CHARACTERS)
     }
 
     /// Truncates a text value to the number of characters that the index stores. Returns other values unchanged.
-    fn shortened(&self, value: Datum, column: KeyColumn) -> Datum {
+    fn truncate_text(&self, value: Datum, column: KeyColumn) -> Datum {
         match (&value, self.kept_characters(column)) {
             (Datum::Text(text), Some(characters))
                 if let Some((end, _)) = text.as_str().char_indices().nth(characters) =>
@@ -517,16 +530,19 @@ impl IndexCodec {
     /// 54000 if a key is too long.
     pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
         self.check()?;
-        let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
+        let Some(computed) = self.compiled_expressions() else { return Ok(vec![self.entry_of(row, row_key)?]) };
         if self.vector.is_some() {
-            let entry = |key: &Datum| Ok(Entry { value: vector::value_of(key)?, ..self.entry_of(&[], row_key)? });
-            return computed.of(row, evaluator)?.iter().flatten().map(entry).collect();
+            let entry = |key: &Datum| Ok(Entry { value: vector::entry_value(key)?, ..self.entry_of(&[], row_key)? });
+            return computed.evaluate_keys(row, evaluator)?.iter().flatten().map(entry).collect();
         }
         let entry = |values: Vec<Datum>| {
             let columns = values.into_iter().zip(&self.form.columns);
-            self.entry_of(&Vec::from_iter(columns.map(|(value, (_, column))| self.shortened(value, *column))), row_key)
+            self.entry_of(
+                &Vec::from_iter(columns.map(|(value, (_, column))| self.truncate_text(value, *column))),
+                row_key,
+            )
         };
-        computed.of(row, evaluator)?.into_iter().map(entry).collect()
+        computed.evaluate_keys(row, evaluator)?.into_iter().map(entry).collect()
     }
 
     /// Returns a row's entry in an index that is not inverted. `None` if the row fails a partial index's predicate.
@@ -561,7 +577,7 @@ impl IndexCodec {
         guard.put_slice(prefix);
         guard.put_u8(GUARD);
         guard.put_slice(values);
-        bounded(guard)
+        check_key_length(guard)
     }
 
     /// Returns the key of the row that an entry points to. Fails with XX001 if the entry is corrupt.
@@ -573,7 +589,7 @@ impl IndexCodec {
 
     /// Writes the key of the row that an index entry points to into the empty buffer `row`. Otherwise like `row_key`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
-        let value = if self.vector.is_some() && vector::is_value(value) { &[VERSION][..] } else { value };
+        let value = if self.vector.is_some() && vector::is_vector_entry(value) { &[VERSION][..] } else { value };
         let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
         if *version != VERSION {
             return Err(corrupt(&format!("its format is {version}, this build knows {VERSION}")));

@@ -236,23 +236,23 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
     }
     let flip = if column.descending { 0xff } else { 0 };
     Ok(match column.pg_type {
-        PgType::Bool => Datum::Bool(fixed::<1>(key, flip)?[0] != 0),
-        PgType::Int2 => Datum::Int2((u16::from_be_bytes(fixed(key, flip)?) ^ 1 << 15) as i16),
-        PgType::Int4 => Datum::Int4((u32::from_be_bytes(fixed(key, flip)?) ^ 1 << 31) as i32),
-        PgType::Date => Datum::Date((u32::from_be_bytes(fixed(key, flip)?) ^ 1 << 31) as i32),
-        PgType::Int8 => Datum::Int8((u64::from_be_bytes(fixed(key, flip)?) ^ 1 << 63) as i64),
-        PgType::Timestamp => Datum::Timestamp((u64::from_be_bytes(fixed(key, flip)?) ^ 1 << 63) as i64),
-        PgType::TimestampTz => Datum::TimestampTz((u64::from_be_bytes(fixed(key, flip)?) ^ 1 << 63) as i64),
+        PgType::Bool => Datum::Bool(take_array::<1>(key, flip)?[0] != 0),
+        PgType::Int2 => Datum::Int2((u16::from_be_bytes(take_array(key, flip)?) ^ 1 << 15) as i16),
+        PgType::Int4 => Datum::Int4((u32::from_be_bytes(take_array(key, flip)?) ^ 1 << 31) as i32),
+        PgType::Date => Datum::Date((u32::from_be_bytes(take_array(key, flip)?) ^ 1 << 31) as i32),
+        PgType::Int8 => Datum::Int8((u64::from_be_bytes(take_array(key, flip)?) ^ 1 << 63) as i64),
+        PgType::Timestamp => Datum::Timestamp((u64::from_be_bytes(take_array(key, flip)?) ^ 1 << 63) as i64),
+        PgType::TimestampTz => Datum::TimestampTz((u64::from_be_bytes(take_array(key, flip)?) ^ 1 << 63) as i64),
         PgType::Float4 => {
-            let bits = u32::from_be_bytes(fixed(key, flip)?);
+            let bits = u32::from_be_bytes(take_array(key, flip)?);
             Datum::Float4(f32::from_bits(if bits >> 31 == 1 { bits ^ 1 << 31 } else { !bits }))
         }
         PgType::Float8 => {
-            let bits = u64::from_be_bytes(fixed(key, flip)?);
+            let bits = u64::from_be_bytes(take_array(key, flip)?);
             Datum::Float8(f64::from_bits(if bits >> 63 == 1 { bits ^ 1 << 63 } else { !bits }))
         }
-        PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(fixed(key, flip)?)),
-        PgType::Uuid => Datum::Uuid(fixed(key, flip)?),
+        PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(take_array(key, flip)?)),
+        PgType::Uuid => Datum::Uuid(take_array(key, flip)?),
         PgType::Numeric => Datum::Numeric(decode_numeric(key, flip)?),
         PgType::Bytea => Datum::Bytea(Bytes::from(decode_bytes(key, flip)?)),
         PgType::Void => Datum::Null,
@@ -292,7 +292,7 @@ fn take<'a>(key: &mut &'a [u8], len: usize) -> SqlResult<&'a [u8]> {
     Ok(prefix)
 }
 
-fn fixed<const N: usize>(key: &mut &[u8], flip: u8) -> SqlResult<[u8; N]> {
+fn take_array<const N: usize>(key: &mut &[u8], flip: u8) -> SqlResult<[u8; N]> {
     let mut bytes: [u8; N] = take(key, N)?.try_into().expect("N bytes were taken");
     bytes.iter_mut().for_each(|byte| *byte ^= flip);
     Ok(bytes)
@@ -319,7 +319,7 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
         NEGATIVE => (true, !flip),
         _ => return Err(corrupt()),
     };
-    let exponent = i32::from(u16::from_be_bytes(fixed(key, flip)?)) - EXPONENT_BIAS;
+    let exponent = i32::from(u16::from_be_bytes(take_array(key, flip)?)) - EXPONENT_BIAS;
     let len = key.iter().position(|byte| byte ^ flip == 0).ok_or_else(corrupt)?;
     let mut mantissa: i128 = 0;
     for byte in take(key, len)? {

@@ -100,7 +100,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
         let whole = rest;
         match key::decode(&mut rest, *column) {
             Ok(Datum::Bytea(sort_key)) if column.merges_texts() => parts.push(hex(&sort_key)),
-            Ok(datum) => parts.push(shown_datum(&datum, column_type)),
+            Ok(datum) => parts.push(format_datum(&datum, column_type)),
             Err(_) => {
                 parts.push(hex(whole));
                 break;
@@ -110,7 +110,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
     format!("({})", parts.join(", "))
 }
 
-fn shown_datum(datum: &Datum, column_type: catalog::types::ColumnType) -> String {
+fn format_datum(datum: &Datum, column_type: catalog::types::ColumnType) -> String {
     if datum.is_null() {
         return "NULL".to_owned();
     }

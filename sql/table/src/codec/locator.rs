@@ -44,7 +44,7 @@ pub fn integer_key(table: &TableDescriptor) -> Option<PgType> {
 }
 
 /// Returns the number below which the locators of `table` embed their row's key.
-fn exact_end(table: &TableDescriptor) -> u64 {
+fn embedded_key_limit(table: &TableDescriptor) -> u64 {
     integer_key(table).map_or(0, |_| 2 * FORM_SIZE)
 }
 
@@ -62,7 +62,7 @@ impl Locator {
         {
             return Ok(Locator(form * FORM_SIZE + (number << bits) + hash % (1 << bits)));
         }
-        let first = exact_end(table);
+        let first = embedded_key_limit(table);
         Ok(Locator(first + hash % (u64::from(u32::MAX) * OFFSETS - first)))
     }
 
@@ -75,7 +75,7 @@ impl Locator {
 
     /// Whether this `ctid` embeds the row's key, so that no other row of `table` can have the same `ctid`.
     pub fn is_exact(self, table: &TableDescriptor) -> bool {
-        self.0 < exact_end(table)
+        self.0 < embedded_key_limit(table)
     }
 
     /// Recovers the row's storage key from this `ctid`. Returns `None` unless the table has an [`integer_key`] whose

@@ -145,7 +145,7 @@ impl<'a> StoredValue<'a> {
         }
     }
 
-    fn keep(self, field: &[u8]) -> Bytes {
+    fn to_owned_field(self, field: &[u8]) -> Bytes {
         match self {
             StoredValue::Shared(buffer) => buffer.slice_ref(field),
             StoredValue::Lent(_) => Bytes::copy_from_slice(field),
@@ -158,7 +158,7 @@ impl<'a> StoredValue<'a> {
         let wrong = || corrupt(&format!("a field is no {}", pg_type.sql_name()));
         Ok(match (pg_type, payload) {
             (_, Payload::Null) => Datum::Null,
-            (_, Payload::Bytes(v)) if column_type.is_opaque() => Datum::Other(self.keep(v)),
+            (_, Payload::Bytes(v)) if column_type.is_opaque() => Datum::Other(self.to_owned_field(v)),
             (PgType::Bool, Payload::Varint(v)) => Datum::Bool(v != 0),
             (PgType::Int2, Payload::Varint(v)) => Datum::Int2(v.try_into().map_err(|_| wrong())?),
             (PgType::Int4, Payload::Varint(v)) => Datum::Int4(v.try_into().map_err(|_| wrong())?),
@@ -172,10 +172,10 @@ impl<'a> StoredValue<'a> {
             (PgType::Float8, Payload::Fixed64(v)) => Datum::Float8(f64::from_le_bytes(v)),
             (PgType::Float4, Payload::Fixed32(v)) => Datum::Float4(f32::from_le_bytes(v)),
             (PgType::Uuid, Payload::Bytes(v)) => Datum::Uuid(v.try_into().map_err(|_| wrong())?),
-            (PgType::Bytea, Payload::Bytes(v)) => Datum::Bytea(self.keep(v)),
+            (PgType::Bytea, Payload::Bytes(v)) => Datum::Bytea(self.to_owned_field(v)),
             (PgType::Numeric, Payload::Bytes(v)) => Datum::Numeric(unpack(v).ok_or_else(wrong)?),
             (text, Payload::Bytes(v)) if text.is_text() => {
-                Datum::Text(Text::from_utf8(self.keep(v)).map_err(|_| wrong())?)
+                Datum::Text(Text::from_utf8(self.to_owned_field(v)).map_err(|_| wrong())?)
             }
             _ => return Err(wrong()),
         })

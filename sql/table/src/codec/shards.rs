@@ -54,7 +54,7 @@ impl Shards {
         let (values, mut rest) = (&key[PREFIX_LEN..], &key[PREFIX_LEN..]);
         if !values.is_empty() && key::skip(&mut rest, first).is_ok() {
             let shard = crc32fast::hash(&values[..values.len() - rest.len()]) % u32::from(self.0);
-            *key = in_shard(key, shard as u8);
+            *key = with_shard_byte(key, shard as u8);
         }
     }
 
@@ -70,9 +70,12 @@ impl Shards {
         }
         let prefix = &range.start[..PREFIX_LEN];
         let part = |shard: u8| {
-            let end =
-                if range.end.starts_with(prefix) { in_shard(&range.end, shard) } else { in_shard(prefix, shard + 1) };
-            KeyRange::new(in_shard(&range.start, shard).freeze(), end.freeze())
+            let end = if range.end.starts_with(prefix) {
+                with_shard_byte(&range.end, shard)
+            } else {
+                with_shard_byte(prefix, shard + 1)
+            };
+            KeyRange::new(with_shard_byte(&range.start, shard).freeze(), end.freeze())
         };
         (0..self.0).map(part).collect()
     }
@@ -84,7 +87,7 @@ impl Shards {
     }
 }
 
-fn in_shard(key: &[u8], shard: u8) -> BytesMut {
+fn with_shard_byte(key: &[u8], shard: u8) -> BytesMut {
     let mut stored = BytesMut::with_capacity(key.len() + 1);
     for part in [&key[..PREFIX_LEN], &[FIRST_SHARD + shard], &key[PREFIX_LEN..]] {
         stored.extend_from_slice(part);

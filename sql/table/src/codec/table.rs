@@ -21,7 +21,7 @@ pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, K
     if let Some((_, first)) = columns.first() {
         shards.assign(&mut key, *first);
     }
-    bounded(key)
+    check_key_length(key)
 }
 
 /// The properties of a column that the codec needs.
@@ -31,11 +31,11 @@ struct Column {
     column_type: ColumnType,
     scale: Option<u8>,
     /// Whether the column's type is opaque, that is, stored in its binary form.
-    opaque: bool,
+    is_opaque: bool,
     /// Whether the column is decoded from the key instead of the value.
     in_key: bool,
     /// The column's value in rows that have no field for it: NULL, or the default at the time of ADD COLUMN.
-    missing: Datum,
+    missing_value: Datum,
 }
 
 /// A column's value while a row is decoded.
@@ -61,13 +61,13 @@ impl TableCodec {
     /// Creates the codec of a table.
     pub fn new(table: &TableDescriptor) -> Self {
         let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
-            let in_key = table.key.contains(&at) && is_in_key(column);
+            let in_key = table.key.contains(&at) && is_decodable_from_key(column);
             let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
             let (column_type, opaque) = (column.column_type, column.column_type.is_opaque());
             let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
             debug_assert!(missing.is_ok(), "it was written by the same codec");
             let missing = missing.unwrap_or_default();
-            Column { id: column.id, column_type, scale, opaque, in_key, missing }
+            Column { id: column.id, column_type, scale, is_opaque: opaque, in_key, missing_value: missing }
         };
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
         let key = table.key.iter().map(|at| (*at, KeyColumn::of(&table.columns[*at]))).collect();
@@ -119,12 +119,12 @@ impl TableCodec {
                 datum @ Datum::Other(_) if !column.column_type.pg_type.is_shown() => {
                     row::push(column.id, datum, &mut out)
                 }
-                datum if column.opaque && !datum.is_null() => {
+                datum if column.is_opaque && !datum.is_null() => {
                     let mut bytes = BytesMut::new();
                     binary::send(datum, column.column_type, &FormatSettings::default(), &mut bytes);
                     row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
                 }
-                datum if datum.is_null() && !column.missing.is_null() => row::push_null(column.id, &mut out),
+                datum if datum.is_null() && !column.missing_value.is_null() => row::push_null(column.id, &mut out),
                 datum => row::push(column.id, datum, &mut out),
             }
         }
@@ -178,7 +178,7 @@ impl TableCodec {
     ) -> SqlResult<()> {
         let is_from_key = |at: usize| is_wanted(at) && self.columns[at].in_key;
         if self.key.iter().any(|(at, _)| is_from_key(*at)) {
-            self.key_cells(key, is_from_key, |at, datum| put(at, Cell::Datum(datum)))?;
+            self.decode_key_columns(key, is_from_key, |at, datum| put(at, Cell::Datum(datum)))?;
         }
         let mut fields = row::Fields::new(value)?;
         let mut field = fields.next_field()?;
@@ -191,8 +191,8 @@ impl TableCodec {
             match field.filter(|(id, _)| *id == column.id) {
                 _ if !is_wanted(at) => {}
                 Some((_, payload)) => put(at, Cell::Field(payload))?,
-                None if column.missing.is_null() => {}
-                None => put(at, Cell::Datum(column.missing.clone()))?,
+                None if column.missing_value.is_null() => {}
+                None => put(at, Cell::Datum(column.missing_value.clone()))?,
             }
         }
         Ok(())
@@ -201,7 +201,7 @@ impl TableCodec {
     /// Decodes a key into a row in which all non-key columns are NULL.
     pub fn decode_key(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
-        self.key_cells(
+        self.decode_key_columns(
             key,
             |_| true,
             |at, datum| {
@@ -212,7 +212,7 @@ impl TableCodec {
         Ok(row)
     }
 
-    fn key_cells(
+    fn decode_key_columns(
         &self,
         key: &[u8],
         is_wanted: impl Fn(usize) -> bool,
@@ -222,14 +222,14 @@ impl TableCodec {
         for (at, column) in &self.key {
             let datum = key::decode(&mut rest, *column)?;
             if is_wanted(*at) {
-                put(*at, self.rescaled(*at, datum)?)?;
+                put(*at, self.restore_scale(*at, datum)?)?;
             }
         }
         Ok(())
     }
 
     /// Restores the declared scale of a numeric, because keys store numerics without trailing zeros.
-    fn rescaled(&self, at: usize, datum: Datum) -> SqlResult<Datum> {
+    fn restore_scale(&self, at: usize, datum: Datum) -> SqlResult<Datum> {
         match (datum, self.columns[at].scale) {
             (Datum::Numeric(value), Some(scale)) => value.rescale(scale).map(Datum::Numeric),
             (datum, _) => Ok(datum),
@@ -239,7 +239,7 @@ impl TableCodec {
 
 /// Whether this column's values can be decoded exactly from a key. That is not possible if distinguishable values have
 /// the same key encoding, as −0 and 0 do.
-pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
+pub(super) fn is_decodable_from_key(column: &ColumnDescriptor) -> bool {
     let column_type = column.column_type;
     !matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
         && !KeyColumn::of(column).merges_texts()
@@ -269,7 +269,7 @@ pub fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
 }
 
 /// Returns the key, or fails with 54000 if it is too long.
-pub(super) fn bounded(key: BytesMut) -> SqlResult<Bytes> {
+pub(super) fn check_key_length(key: BytesMut) -> SqlResult<Bytes> {
     if key.len() > key::MAX_KEY_BYTES {
         return Err(SqlError::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,

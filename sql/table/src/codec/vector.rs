@@ -46,7 +46,7 @@ pub fn definition(index: &ExpressionIndex, key: ColumnType) -> SqlResult<VectorI
 }
 
 /// Returns the value of the entry for a row whose index key is `vector`.
-pub(super) fn value_of(vector: &Datum) -> SqlResult<Bytes> {
+pub(super) fn entry_value(vector: &Datum) -> SqlResult<Bytes> {
     match vector {
         Datum::Null => Ok(Bytes::from_static(&[VERSION])),
         Datum::Other(bytes) => Ok(value_with(bytes).into()),
@@ -60,7 +60,7 @@ pub fn value_with(vector: &[u8]) -> Vec<u8> {
 }
 
 /// Returns whether an index entry's value has the format of a vector index.
-pub(super) fn is_value(value: &[u8]) -> bool {
+pub(super) fn is_vector_entry(value: &[u8]) -> bool {
     value.first() == Some(&VERSION)
 }
 

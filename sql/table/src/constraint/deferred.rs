@@ -19,28 +19,28 @@ use crate::spill::{RecordStore, SpillSpace};
 pub struct DeferredEvents {
     log: Option<RecordStore>,
     /// The ranges of the transaction's list of deferred events that ROLLBACK TO has cancelled, in ascending order.
-    undone: Vec<Range<usize>>,
-    now: DeferredSavepoint,
+    rolled_back_ranges: Vec<Range<usize>>,
+    current: DeferredSavepoint,
 }
 
 /// The state of the deferred events at a savepoint, which ROLLBACK TO restores.
 #[derive(Clone, Debug, Default)]
 pub struct DeferredSavepoint {
     /// The length of the deferred event log at the savepoint.
-    end: usize,
+    log_len: usize,
     /// The pending events, by constraint id and table id.
     pending: BTreeMap<(u32, u32), PendingEvents>,
     /// The mode that SET CONSTRAINTS ALL has set: true for DEFERRED.
-    all: Option<bool>,
+    all_deferred: Option<bool>,
     /// The mode that SET CONSTRAINTS has set for single constraints, by id: true for DEFERRED.
-    named: BTreeMap<u32, bool>,
+    deferred_by_id: BTreeMap<u32, bool>,
 }
 
 /// The deferred events of one constraint on one table that have not run yet. They are all of that constraint's events
 /// in the transaction's event log, from position `first` on.
 #[derive(Clone, Debug)]
 struct PendingEvents {
-    first: usize,
+    first_position: usize,
     deferral: Deferral,
     source: Source,
 }
@@ -59,7 +59,7 @@ type UniqueValues = BTreeMap<(u32, u32), Option<Vec<Vec<Datum>>>>;
 
 impl DeferredSavepoint {
     fn defers(&self, constraint: u32, deferral: Deferral) -> bool {
-        self.named.get(&constraint).copied().or(self.all).unwrap_or(deferral == Deferral::Deferred)
+        self.deferred_by_id.get(&constraint).copied().or(self.all_deferred).unwrap_or(deferral == Deferral::Deferred)
     }
 }
 
@@ -67,7 +67,7 @@ impl DeferredEvents {
     /// Appends the event to the list that runs at COMMIT, if its constraint is currently deferred. Returns false if the
     /// event must run now instead.
     pub(super) fn defer(&mut self, event: &Event, spill: &SpillSpace) -> SqlResult<bool> {
-        if !self.now.defers(event.constraint, event.deferral) {
+        if !self.current.defers(event.constraint, event.deferral) {
             return Ok(false);
         }
         let source = match event.kind {
@@ -77,30 +77,30 @@ impl DeferredEvents {
             EventKind::Trigger(_) => Source::Trigger,
         };
         let log = self.log.get_or_insert_with(|| RecordStore::new(spill));
-        let pending = PendingEvents { first: log.len(), deferral: event.deferral, source };
+        let pending = PendingEvents { first_position: log.len(), deferral: event.deferral, source };
         log.push_with(|record| event.encode(record))?;
-        self.now.pending.entry((event.constraint, event.table)).or_insert(pending);
-        self.now.end = log.len();
+        self.current.pending.entry((event.constraint, event.table)).or_insert(pending);
+        self.current.log_len = log.len();
         Ok(true)
     }
 
     /// Returns a number that grows with each deferred event.
     pub fn count(&self) -> usize {
-        self.now.end
+        self.current.log_len
     }
 
     /// Whether no event is pending.
     pub fn is_empty(&self) -> bool {
-        self.now.pending.is_empty()
+        self.current.pending.is_empty()
     }
 
     /// Removes and returns the events whose constraints are no longer deferred, or all events if `all` is true. Returns
     /// `None` if there are none.
     pub fn take_due(&mut self, all: bool, spill: &SpillSpace) -> SqlResult<Option<EventQueue>> {
-        let pending = std::mem::take(&mut self.now.pending).into_iter();
+        let pending = std::mem::take(&mut self.current.pending).into_iter();
         let (due, waiting) =
-            pending.partition(|((constraint, _), events)| all || !self.now.defers(*constraint, events.deferral));
-        self.now.pending = waiting;
+            pending.partition(|((constraint, _), events)| all || !self.current.defers(*constraint, events.deferral));
+        self.current.pending = waiting;
         let mut queue = EventQueue::new(spill);
         self.for_each(&due, |event| queue.push(&Event { deferral: Deferral::Never, ..event }))?;
         Ok((!queue.is_empty()).then_some(queue))
@@ -111,14 +111,15 @@ impl DeferredEvents {
         pending: &BTreeMap<(u32, u32), PendingEvents>,
         mut visit: impl FnMut(Event) -> SqlResult<()>,
     ) -> SqlResult<()> {
-        let (Some(log), Some(start)) = (&mut self.log, pending.values().map(|events| events.first).min()) else {
+        let (Some(log), Some(start)) = (&mut self.log, pending.values().map(|events| events.first_position).min())
+        else {
             return Ok(());
         };
         for at in start..log.len() {
-            let undone = self.undone.get(self.undone.partition_point(|range| range.end <= at));
+            let undone = self.rolled_back_ranges.get(self.rolled_back_ranges.partition_point(|range| range.end <= at));
             if undone.is_none_or(|range| !range.contains(&at))
                 && let Some(event) = log.get(at)?.map(Event::decode).transpose()?
-                && pending.get(&(event.constraint, event.table)).is_some_and(|events| events.first <= at)
+                && pending.get(&(event.constraint, event.table)).is_some_and(|events| events.first_position <= at)
             {
                 visit(event)?;
             }
@@ -126,23 +127,28 @@ impl DeferredEvents {
         Ok(())
     }
 
-    fn tables(&self, source: Source) -> BTreeSet<u32> {
-        self.now.pending.iter().filter(|(_, events)| events.source == source).map(|((_, table), _)| *table).collect()
+    fn tables_with_pending(&self, source: Source) -> BTreeSet<u32> {
+        self.current
+            .pending
+            .iter()
+            .filter(|(_, events)| events.source == source)
+            .map(|((_, table), _)| *table)
+            .collect()
     }
 
     /// Returns the ids of the tables that have pending foreign key events.
     pub fn foreign_key_tables(&self) -> BTreeSet<u32> {
-        self.tables(Source::ForeignKey)
+        self.tables_with_pending(Source::ForeignKey)
     }
 
     /// Returns the ids of the tables that have pending checks of exclusion constraints.
     pub fn exclusion_tables(&self) -> BTreeSet<u32> {
-        self.tables(Source::Exclusion)
+        self.tables_with_pending(Source::Exclusion)
     }
 
     /// Returns the ids of the tables that have pending trigger events.
     pub fn firing_tables(&self) -> BTreeSet<u32> {
-        self.tables(Source::Trigger)
+        self.tables_with_pending(Source::Trigger)
     }
 
     /// Returns the values that await a deferred unique check, by table id and index id, for the tables that `is_wanted`
@@ -150,7 +156,7 @@ impl DeferredEvents {
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
         /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
-        let (mut pending, mut found) = (self.now.pending.clone(), UniqueValues::new());
+        let (mut pending, mut found) = (self.current.pending.clone(), UniqueValues::new());
         pending.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
         self.for_each(&pending, |event| {
             match (found.entry((event.table, event.constraint)).or_insert(Some(Vec::new())), event.kind) {
@@ -166,27 +172,28 @@ impl DeferredEvents {
 
     /// Applies SET CONSTRAINTS ALL, which overrides the modes set earlier for single constraints.
     pub fn set_all(&mut self, is_deferred: bool) {
-        self.now.all = Some(is_deferred);
-        self.now.named.clear();
+        self.current.all_deferred = Some(is_deferred);
+        self.current.deferred_by_id.clear();
     }
 
     /// Applies SET CONSTRAINTS to one constraint, given by its id.
     pub fn set(&mut self, constraint: u32, is_deferred: bool) {
-        self.now.named.insert(constraint, is_deferred);
+        self.current.deferred_by_id.insert(constraint, is_deferred);
     }
 
     /// Returns the current state, for a later ROLLBACK TO.
     pub fn place(&self) -> DeferredSavepoint {
-        self.now.clone()
+        self.current.clone()
     }
 
     /// Restores a savepoint's state. Events that have fired since the savepoint become pending again.
     pub fn roll_back_to(&mut self, place: &DeferredSavepoint) {
-        let end = self.now.end;
-        if end > place.end {
-            self.undone.truncate(self.undone.partition_point(|range| range.start < place.end));
-            self.undone.push(place.end..end);
+        let end = self.current.log_len;
+        if end > place.log_len {
+            self.rolled_back_ranges
+                .truncate(self.rolled_back_ranges.partition_point(|range| range.start < place.log_len));
+            self.rolled_back_ranges.push(place.log_len..end);
         }
-        self.now = DeferredSavepoint { end, ..place.clone() };
+        self.current = DeferredSavepoint { log_len: end, ..place.clone() };
     }
 }

@@ -79,7 +79,13 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     }
 
     /// Returns the conflict between `probes[probe]` and a stored row, if there is one.
-    fn compare(&self, probes: &[Probe], probe: usize, row_key: Bytes, value: &Bytes) -> SqlResult<Option<Conflict>> {
+    fn conflict_with_row(
+        &self,
+        probes: &[Probe],
+        probe: usize,
+        row_key: Bytes,
+        value: &Bytes,
+    ) -> SqlResult<Option<Conflict>> {
         let (own_key, Some(other)) = (&probes[probe].key, self.key_of(&row_key, value)?) else { return Ok(None) };
         Ok(self.index.conflicts(own_key, &other)?.then(|| Conflict { probe, keys: [own_key.clone(), other], row_key }))
     }
@@ -116,7 +122,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             let values = txn.get_many(&row_keys).await?;
             for ((at, row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
                 if let Some(value) = value.filter(|_| first.as_ref().is_none_or(|first| at < first.probe)) {
-                    first = self.compare(probes, at, row_key, &value)?.or(first);
+                    first = self.conflict_with_row(probes, at, row_key, &value)?.or(first);
                 }
             }
             open.retain(|(at, _)| first.as_ref().is_none_or(|first| *at < first.probe));
@@ -180,7 +186,7 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     }
 
     /// Fails with 40001 if a serializable transaction has read the place where another has since put the row `found`.
-    fn check_unread(&self, txn: &Txn, row_key: &Bytes, found: &LockedRow) -> SqlResult<()> {
+    fn check_read_conflict(&self, txn: &Txn, row_key: &Bytes, found: &LockedRow) -> SqlResult<()> {
         let Some(value) = found.value.as_ref().filter(|_| txn.is_serializable()) else { return Ok(()) };
         let entries = self.index.entries(&self.target.codec.decode(row_key, value)?, row_key, self.evaluator)?;
         entries.iter().map(|entry| &entry.key).chain([row_key]).try_for_each(|key| check_duplicate(txn, key, found))
@@ -232,7 +238,7 @@ impl ConstraintEnforcer<'_> {
                 probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));
             }
             if let Some((conflict, found)) = self.find_conflict(search, &probes, &positions).await? {
-                search.check_unread(self.reader.txn(table.storage_id), &conflict.row_key, &found)?;
+                search.check_read_conflict(self.reader.txn(table.storage_id), &conflict.row_key, &found)?;
                 let message = "conflicting key value violates exclusion constraint";
                 return Err(search.violation(&conflict, message, "existing key", &self.state.catalog, settings));
             }
@@ -257,7 +263,7 @@ impl ConstraintEnforcer<'_> {
         let key = search.index.exclusion_key(row, search.evaluator)?;
         let probes = Vec::from_iter(key.map(|key| Probe { position: 0, key }));
         let Some((_, found)) = self.find_conflict(search, &probes, &BTreeMap::new()).await? else { return Ok(false) };
-        self.state.locking.check(self.reader.txn(search.target.table.storage_id), &[found]).map(|()| true)
+        self.state.locking.check_unchanged(self.reader.txn(search.target.table.storage_id), &[found]).map(|()| true)
     }
 
     /// Like [`ExclusionSearch::first_conflict`], but waits for concurrent writers, and keeps later ones away if there
@@ -290,7 +296,7 @@ impl ConstraintEnforcer<'_> {
             let wait = self.state.locking.request(RowLockMode::Probe, OnLocked::Wait);
             let found = txn.lock_rows(std::slice::from_ref(&conflict.row_key), &wait).await?.pop().unwrap_or_default();
             if let Some(value) = &found.value
-                && let Some(conflict) = search.compare(probes, conflict.probe, conflict.row_key, value)?
+                && let Some(conflict) = search.conflict_with_row(probes, conflict.probe, conflict.row_key, value)?
             {
                 return Ok(Some((conflict, found)));
             }

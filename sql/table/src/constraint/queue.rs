@@ -63,7 +63,7 @@ pub enum Step {
 /// with the id of the referencing table.
 struct WrittenTable {
     target: Arc<Target>,
-    referrers: Vec<(u32, ForeignKeyDescriptor)>,
+    referencing_keys: Vec<(u32, ForeignKeyDescriptor)>,
 }
 
 /// The events of one statement, first in, first out. The queue may spill to disk.
@@ -78,18 +78,18 @@ pub struct EventQueue {
     /// action, for different row values.
     pub(super) groups: VecDeque<Vec<Event>>,
     /// The events of the current batch, if it has actions and is not grouped yet. They run before `groups`.
-    ungrouped: Vec<Event>,
+    ungrouped_events: Vec<Event>,
     /// The SQL statements of pending referential actions, such as ON DELETE CASCADE. They run before the remaining
     /// events.
     pub(super) actions: VecDeque<Statement>,
     /// The written tables, by id.
     tables: BTreeMap<u32, Arc<WrittenTable>>,
     /// The table locks that the queue has already asked its caller to take.
-    locks: Vec<(u32, Mode)>,
+    requested_locks: Vec<(u32, Mode)>,
     is_bulk_load: bool,
     /// The events of exclusion constraints that are not deferrable, and the index of the next one to run. They run
     /// before all other events, because PostgreSQL checks such a constraint when it writes the row.
-    exclusions: Option<(RecordStore, usize)>,
+    exclusion_events: Option<(RecordStore, usize)>,
 }
 
 impl EventQueue {
@@ -102,12 +102,12 @@ impl EventQueue {
             position: 0,
             prefetched_to: 0,
             groups,
-            ungrouped: Vec::new(),
+            ungrouped_events: Vec::new(),
             actions,
             tables,
-            locks,
+            requested_locks: locks,
             is_bulk_load: false,
-            exclusions,
+            exclusion_events: exclusions,
         }
     }
 
@@ -125,15 +125,15 @@ impl EventQueue {
     pub fn is_empty(&self) -> bool {
         self.position == self.records.len()
             && self.groups.is_empty()
-            && self.ungrouped.is_empty()
+            && self.ungrouped_events.is_empty()
             && self.actions.is_empty()
-            && self.exclusions.is_none()
+            && self.exclusion_events.is_none()
     }
 
     /// Takes the next batch of events of exclusion constraints that are not deferrable, for
     /// [`ConstraintEnforcer::check_exclusions`]. They may run before the statement ends.
     pub fn next_exclusions(&mut self) -> SqlResult<Option<Vec<Event>>> {
-        let Some((records, position)) = &mut self.exclusions else { return Ok(None) };
+        let Some((records, position)) = &mut self.exclusion_events else { return Ok(None) };
         let mut batch = Vec::new();
         while batch.len() < BATCH_EVENTS
             && let Some(record) = records.get(*position)?
@@ -142,7 +142,7 @@ impl EventQueue {
             *position += 1;
         }
         if *position == records.len() {
-            self.exclusions = None;
+            self.exclusion_events = None;
         }
         Ok(Some(batch))
     }
@@ -162,11 +162,11 @@ impl ConstraintEnforcer<'_> {
             RowChange::Delete(old) | RowChange::Move(old, ..) => (Some(old), None),
         };
         let has_foreign_keys = !self.state.replica && !table.family.keys_disabled;
-        for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
+        for (child, key) in written.referencing_keys.iter().filter(|_| has_foreign_keys) {
             if let RowChange::Move(.., target) = change {
                 self.check_move(table, target, key)?;
             }
-            let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
+            let Some((event, old)) = foreign::removal_event(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
             // Make the transaction fail if a Raft leader change loses its lock on this parent row. Without the lock,
             // another transaction could add a referencing row unnoticed.
@@ -178,7 +178,7 @@ impl ConstraintEnforcer<'_> {
         let event = |constraint, deferral, kind| Event { table: table.id, constraint, deferral, kind };
         for key in table.foreign_keys.iter().filter(|key| has_foreign_keys && foreign::needs_check(key, old, new)) {
             let row_key = if queue.is_bulk_load { Bytes::new() } else { written.target.codec.key(new)? };
-            let values = foreign::at(new, &key.columns);
+            let values = foreign::project_columns(new, &key.columns);
             queue.push(&event(key.id, key.deferral, EventKind::Reference { row_key, values }))?;
         }
         for index in written.target.indexes.iter().filter(|index| index.descriptor.is_deferrable()) {
@@ -230,7 +230,8 @@ impl ConstraintEnforcer<'_> {
             let kind = EventKind::Exclusion(row_key);
             let event = Event { table: target.table.id, constraint: index.descriptor.id, deferral, kind };
             if deferral == Deferral::Never {
-                let (records, _) = queue.exclusions.get_or_insert_with(|| (RecordStore::new(&self.state.spill), 0));
+                let (records, _) =
+                    queue.exclusion_events.get_or_insert_with(|| (RecordStore::new(&self.state.spill), 0));
                 records.push_with(|record| event.encode(record))?;
             } else {
                 queue.push(&event)?;
@@ -256,7 +257,7 @@ impl ConstraintEnforcer<'_> {
                 queue.push(&Event { table: table.id, constraint: index.id, deferral: index.deferral, kind })?;
             }
         }
-        let written = Arc::new(WrittenTable { target: Target::of(table), referrers });
+        let written = Arc::new(WrittenTable { target: Target::of(table), referencing_keys: referrers });
         queue.tables.insert(table.id, Arc::clone(&written));
         Ok(written)
     }
@@ -284,8 +285,8 @@ impl ConstraintEnforcer<'_> {
             if let Some(statement) = queue.actions.pop_front() {
                 return Ok(Some(Step::Action(statement)));
             }
-            if !queue.ungrouped.is_empty() {
-                let groups = Box::pin(self.in_safe_order(std::mem::take(&mut queue.ungrouped))).await?;
+            if !queue.ungrouped_events.is_empty() {
+                let groups = Box::pin(self.group_in_safe_order(std::mem::take(&mut queue.ungrouped_events))).await?;
                 groups.into_iter().rev().for_each(|group| queue.groups.push_front(group));
             }
             if let Some(first) = queue.groups.front().and_then(|group| group.first()) {
@@ -330,26 +331,26 @@ impl ConstraintEnforcer<'_> {
                 _ => batch.push(event),
             }
         }
-        let (lock_count, mut kinds) = (queue.locks.len(), Vec::<&Event>::new());
+        let (lock_count, mut kinds) = (queue.requested_locks.len(), Vec::<&Event>::new());
         for event in &batch {
             if !kinds.iter().any(|kind| are_alike(kind, event)) {
                 kinds.push(event);
             }
         }
         for lock in kinds.iter().flat_map(|event| self.table_locks(event)) {
-            if !queue.locks.contains(&lock) {
-                queue.locks.push(lock);
+            if !queue.requested_locks.contains(&lock) {
+                queue.requested_locks.push(lock);
             }
         }
         let actions = kinds.iter().filter(|event| is_action(event)).count();
         let is_ordered = batch.len() <= ORDERED_EVENTS && actions > 0 && actions < kinds.len();
         if is_ordered || actions == 0 || kinds.len() == 1 {
-            queue.groups.extend(grouped(batch, is_ordered));
+            queue.groups.extend(group_events(batch, is_ordered));
         } else {
-            queue.ungrouped = batch;
+            queue.ungrouped_events = batch;
         }
         queue.groups.extend(trigger);
-        Ok(queue.locks[lock_count..].to_vec())
+        Ok(queue.requested_locks[lock_count..].to_vec())
     }
 
     /// Returns the table locks that a foreign key event needs on the other side of the foreign key.
@@ -411,7 +412,7 @@ impl ConstraintEnforcer<'_> {
 }
 
 /// Collects alike events into groups. With `keeps_order`, only those that follow each other.
-pub(super) fn grouped(events: impl IntoIterator<Item = Event>, keeps_order: bool) -> Vec<Vec<Event>> {
+pub(super) fn group_events(events: impl IntoIterator<Item = Event>, keeps_order: bool) -> Vec<Vec<Event>> {
     let mut groups = Vec::<Vec<Event>>::new();
     for event in events {
         let candidates = if keeps_order { 1 } else { groups.len() };

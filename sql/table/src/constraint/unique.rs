@@ -36,7 +36,7 @@ use crate::{
     read::bounds::prefix_end,
     write::{
         Target,
-        locking::{MAX_ROUNDS, read_as_absent, restless},
+        locking::{MAX_ROUNDS, absent_read_conflict_error, restless},
         target::contains_null,
     },
 };
@@ -115,12 +115,12 @@ pub async fn has_duplicate(
     };
     let form = KeyForm::secondary(table, index);
     let keys = values.iter().map(|values| form.key_of(values)).collect::<SqlResult<Vec<Bytes>>>()?;
-    Ok(several(txn, &keys).await?.is_some())
+    Ok(find_duplicate_entries(txn, &keys).await?.is_some())
 }
 
 /// Looks for a duplicate among the index entries for `values`, which are encoded key prefixes. Returns two entries that
 /// have the same value, if there are any.
-async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2]>> {
+async fn find_duplicate_entries(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2]>> {
     for some in values.chunks(LOOKS_AT_ONCE) {
         let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
         while !open.is_empty() {
@@ -154,25 +154,25 @@ impl ConstraintEnforcer<'_> {
         let keys = Vec::from_iter(keys);
         let duplicate = |key: &Bytes| Target::new(Table::clone(table)).duplicate_key(key);
         if self.reader.is_unpublished(table.storage_id) {
-            return several(txn, &keys).await?.map_or(Ok(()), |[(key, _), _]| Err(duplicate(&key)));
+            return find_duplicate_entries(txn, &keys).await?.map_or(Ok(()), |[(key, _), _]| Err(duplicate(&key)));
         }
         let guards = keys.iter().map(|key| codec.guard(key)).collect::<SqlResult<Vec<Bytes>>>()?;
         self.lock_guard_keys(txn, &guards).await?;
         let mut waited = BTreeSet::new();
         for _ in 0..MAX_ROUNDS {
             let reader = self.reader.at_fresh_snapshot();
-            let Some(two) = several(reader.txn(table.storage_id), &keys).await? else { return Ok(()) };
+            let Some(two) = find_duplicate_entries(reader.txn(table.storage_id), &keys).await? else { return Ok(()) };
             let others = two.iter().filter(|(key, _)| txn.own(key).is_none());
             let others = others.map(|(key, value)| codec.row_key(key, value)).collect::<SqlResult<Vec<Bytes>>>()?;
             if others.iter().all(|row| waited.contains(row)) {
                 for (key, _) in two.iter().filter(|(key, _)| txn.has_read(key)) {
                     if txn.get(key).await?.is_none() {
-                        return Err(read_as_absent());
+                        return Err(absent_read_conflict_error());
                     }
                 }
                 return Err(duplicate(&two[0].0));
             }
-            txn.lock_rows(&others, &self.check_lock(RowLockMode::KeyShare)).await?;
+            txn.lock_rows(&others, &self.waiting_lock_request(RowLockMode::KeyShare)).await?;
             waited.extend(others);
         }
         Err(restless())
@@ -184,13 +184,13 @@ impl ConstraintEnforcer<'_> {
         if self.state.plant.has(Planted::UniqueCheckWithoutLock) {
             return Ok(());
         }
-        let lock = RowLock { absent: true, ..self.check_lock(RowLockMode::Update) };
+        let lock = RowLock { absent: true, ..self.waiting_lock_request(RowLockMode::Update) };
         txn.lock_rows(guards, &lock).await?;
         guards.iter().try_for_each(|guard| txn.lock(guard.clone()))?;
         Ok(txn.make_room().await?)
     }
 
-    fn check_lock(&self, mode: RowLockMode) -> RowLock {
+    fn waiting_lock_request(&self, mode: RowLockMode) -> RowLock {
         self.state.locking.request(mode, OnLocked::Wait)
     }
 }

@@ -15,7 +15,7 @@ const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Dele
 struct SubtransactionCounts {
     counts: BTreeMap<(Counter, u32), u64>,
     /// For each table that this level has truncated, by its oid: the counts of [`WRITES`] before the first TRUNCATE.
-    truncated: BTreeMap<u32, [u64; 3]>,
+    pre_truncate_counts: BTreeMap<u32, [u64; 3]>,
 }
 
 impl SubtransactionCounts {
@@ -28,12 +28,12 @@ impl SubtransactionCounts {
     fn truncate(&mut self, oid: u32) {
         let before = WRITES.map(|counter| self.counts.remove(&(counter, oid)).unwrap_or(0));
         self.counts.remove(&(Counter::ModifiedRows, oid));
-        self.truncated.entry(oid).or_insert(before);
+        self.pre_truncate_counts.entry(oid).or_insert(before);
     }
 
     /// Undoes the effect of TRUNCATE on the counts, and that of written rows on the tables' sizes in `node`.
     fn roll_back(&mut self, node: &Counters) {
-        for (oid, before) in std::mem::take(&mut self.truncated) {
+        for (oid, before) in std::mem::take(&mut self.pre_truncate_counts) {
             self.counts.extend(WRITES.into_iter().zip(before).map(|(counter, count)| ((counter, oid), count)));
         }
         self.counts.retain(|&(counter, id), count| {
@@ -80,12 +80,12 @@ impl SessionCounters {
         if counter != Counter::Updated {
             let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
             level.add(Counter::LiveRows, table.contents_id(), change);
-            self.resize(level, oid, change);
+            self.add_net_rows(level, oid, change);
         }
     }
 
     /// Adds `change` to a table's [`Counter::NetRows`] on the gateway, and notes it in `level` for a rollback.
-    fn resize(&self, level: &mut SubtransactionCounts, oid: u32, change: u64) {
+    fn add_net_rows(&self, level: &mut SubtransactionCounts, oid: u32, change: u64) {
         level.add(Counter::NetRows, oid, change);
         self.node.add(Counter::NetRows, oid, change);
     }
@@ -98,7 +98,7 @@ impl SessionCounters {
     /// Notes the TRUNCATE of the table with this oid.
     pub fn truncated(&self, oid: u32) {
         if let Some(level) = self.levels.lock().last_mut() {
-            self.resize(level, oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
+            self.add_net_rows(level, oid, self.node.get(Counter::NetRows, oid).wrapping_neg());
             level.truncate(oid);
         }
     }
@@ -132,7 +132,7 @@ impl SessionCounters {
             if !committed {
                 inner.roll_back(&self.node);
             }
-            inner.truncated.into_keys().for_each(|oid| outer.truncate(oid));
+            inner.pre_truncate_counts.into_keys().for_each(|oid| outer.truncate(oid));
             inner.counts.into_iter().for_each(|((counter, oid), count)| outer.add(counter, oid, count));
         }
     }

@@ -106,20 +106,20 @@ impl Drop for OperatorMemory {
 /// The net bytes that a thread has allocated so far, and how many of them operators have declared.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ThreadUsage {
-    allocated: i64,
+    allocated_bytes: i64,
     of_operators: i64,
 }
 
 impl ThreadUsage {
     /// Measures the calling thread.
     pub fn now() -> Self {
-        ThreadUsage { allocated: thread_bytes(), of_operators: OPERATOR_BYTES.get() }
+        ThreadUsage { allocated_bytes: thread_bytes(), of_operators: OPERATOR_BYTES.get() }
     }
 
     /// Returns the growth since `before` in bytes, without that of operators. Operators only estimate their memory, so
     /// their share can cancel what was measured, but never adds to it or reverses it.
     pub fn growth_since(self, before: ThreadUsage) -> i64 {
-        let all = self.allocated - before.allocated;
+        let all = self.allocated_bytes - before.allocated_bytes;
         all.saturating_sub(self.of_operators.wrapping_sub(before.of_operators)).clamp(all.min(0), all.max(0))
     }
 }
@@ -143,13 +143,13 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
 #[derive(Debug, Default)]
 pub struct Account {
     /// Bytes that the transaction has allocated since it last checked the process's memory use.
-    unchecked: AtomicI64,
+    unchecked_bytes: AtomicI64,
     /// Bytes that the statement has allocated since it last asked the memory admission queue for permission to grow.
-    unrequested: AtomicI64,
+    unrequested_bytes: AtomicI64,
     /// Bytes that the transaction has allocated since it last found the process below its limit.
-    overdraft: AtomicI64,
+    overdraft_bytes: AtomicI64,
     /// The statement's number in the memory admission queue; 0 while the statement uses little memory.
-    number: AtomicU64,
+    queue_number: AtomicU64,
 }
 
 impl Account {
@@ -157,7 +157,7 @@ impl Account {
     pub fn add(&self, bytes: i64) {
         // Clamp at 0, so that freeing memory which was never charged here cannot hide later growth. The update need not
         // be atomic: a lost update only delays the next check.
-        for growth in [&self.unchecked, &self.unrequested, &self.overdraft] {
+        for growth in [&self.unchecked_bytes, &self.unrequested_bytes, &self.overdraft_bytes] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
     }
@@ -166,7 +166,7 @@ impl Account {
     /// must serve only one session. Returns an estimate of how much resident memory may grow before the next call.
     pub fn add_thread(&self) -> usize {
         thread_local! {
-            static KNOWN: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated: 0, of_operators: 0 }) };
+            static KNOWN: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated_bytes: 0, of_operators: 0 }) };
         }
         let now = ThreadUsage::now();
         let grown = now.growth_since(KNOWN.replace(now));
@@ -177,72 +177,72 @@ impl Account {
     /// Fails with 53200 if allocating `more` bytes would exceed the process's memory limit. Never waits for memory. To
     /// stay cheap, it measures the process only once per `STEP_BYTES` of growth.
     pub fn check(&self, more: usize) -> SqlResult<()> {
-        if self.unchecked.load(Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
+        if self.unchecked_bytes.load(Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
             return Ok(());
         }
-        self.unchecked.store(0, Relaxed);
+        self.unchecked_bytes.store(0, Relaxed);
         if METER.get().is_none_or(|meter| self.has_room_for(*meter, more)) { Ok(()) } else { Err(out_of_memory()) }
     }
 
     /// Whether `more` bytes fit below the process's limit, or into what is left of `OVERDRAFT_BYTES`.
     fn has_room_for(&self, meter: &dyn Meter, more: usize) -> bool {
         if meter.lacks(more) {
-            return self.overdraft.load(Relaxed).saturating_add_unsigned(more as u64) <= OVERDRAFT_BYTES;
+            return self.overdraft_bytes.load(Relaxed).saturating_add_unsigned(more as u64) <= OVERDRAFT_BYTES;
         }
-        self.overdraft.store(0, Relaxed);
+        self.overdraft_bytes.store(0, Relaxed);
         true
     }
 
     /// Whether the statement must call [`Account::request`] before it allocates `more` bytes.
     pub fn is_due(&self, more: usize) -> bool {
         let exceeds = |growth: &AtomicI64, bytes| growth.load(Relaxed).saturating_add_unsigned(more as u64) >= bytes;
-        exceeds(&self.unchecked, STEP_BYTES) || exceeds(&self.unrequested, LARGE_BYTES)
+        exceeds(&self.unchecked_bytes, STEP_BYTES) || exceeds(&self.unrequested_bytes, LARGE_BYTES)
     }
 
     /// Returns whether the statement may allocate `more` bytes. After false, the caller waits some milliseconds and
     /// retries. `now` comes from a monotonic clock. Fails with 53200 if waiting would not help.
     pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
-        let Some(meter) = METER.get() else { return Ok(self.grant(true)) };
-        if self.number.load(Relaxed) == 0 {
-            if self.unrequested.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
+        let Some(meter) = METER.get() else { return Ok(self.record_grant(true)) };
+        if self.queue_number.load(Relaxed) == 0 {
+            if self.unrequested_bytes.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES
                 && self.has_room_for(*meter, more)
             {
-                return Ok(self.grant(false));
+                return Ok(self.record_grant(false));
             }
-            self.number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
+            self.queue_number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
         }
-        let (number, pressure) = (self.number.load(Relaxed), meter.pressure(more));
+        let (number, pressure) = (self.queue_number.load(Relaxed), meter.pressure(more));
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }
         if self.has_room_for(*meter, more) {
-            return Ok(self.grant(true));
+            return Ok(self.record_grant(true));
         }
         if QUEUE.lock().waits_at_limit(number, now) { Ok(false) } else { Err(out_of_memory()) }
     }
 
-    fn grant(&self, is_large: bool) -> bool {
-        self.unchecked.store(0, Relaxed);
+    fn record_grant(&self, is_large: bool) -> bool {
+        self.unchecked_bytes.store(0, Relaxed);
         if is_large {
-            self.unrequested.store(0, Relaxed);
+            self.unrequested_bytes.store(0, Relaxed);
         }
         true
     }
 
     /// Resets the statement's growth and removes it from the queue. Called when the statement ends.
     pub fn end_statement(&self) {
-        self.unrequested.store(0, Relaxed);
-        if let number @ 1.. = self.number.load(Relaxed) {
-            self.number.store(0, Relaxed);
+        self.unrequested_bytes.store(0, Relaxed);
+        if let number @ 1.. = self.queue_number.load(Relaxed) {
+            self.queue_number.store(0, Relaxed);
             QUEUE.lock().leave(number);
         }
     }
 
     /// Resets the recorded memory growth. Called when the transaction ends.
     pub fn end_transaction(&self) {
-        self.unchecked.store(0, Relaxed);
-        self.overdraft.store(0, Relaxed);
+        self.unchecked_bytes.store(0, Relaxed);
+        self.overdraft_bytes.store(0, Relaxed);
         self.end_statement();
     }
 }
@@ -265,8 +265,9 @@ mod tests {
 
     #[test]
     fn an_operators_estimate_only_cancels_what_was_measured() {
-        let growth =
-            |(allocated, of_operators)| ThreadUsage { allocated, of_operators }.growth_since(ThreadUsage::default());
+        let growth = |(allocated, of_operators)| {
+            ThreadUsage { allocated_bytes: allocated, of_operators }.growth_since(ThreadUsage::default())
+        };
         assert_eq!([(100, 0), (100, 70), (100, 130), (100, -30)].map(growth), [100, 30, 0, 100]);
         assert_eq!([(-100, 0), (-100, -70), (-100, -130), (0, -30)].map(growth), [-100, -30, 0, 0]);
     }

@@ -35,7 +35,7 @@ pub enum MemoryPressure {
 }
 
 /// The one statement that may allocate while memory is short.
-struct GrowthTurn {
+struct AllocationPermit {
     statement: u64,
     /// The process's peak memory use, in bytes, since this statement got the right to allocate, and the time of that
     /// peak.
@@ -50,19 +50,19 @@ pub(super) struct MemoryQueue {
     statements: BTreeSet<u64>,
     /// The waiting statements in arrival order, each with the time of its last request.
     waiters: VecDeque<(u64, Duration)>,
-    turn: Option<GrowthTurn>,
+    permit: Option<AllocationPermit>,
 }
 
 impl MemoryQueue {
     pub const fn new() -> Self {
-        MemoryQueue { statements: BTreeSet::new(), waiters: VecDeque::new(), turn: None }
+        MemoryQueue { statements: BTreeSet::new(), waiters: VecDeque::new(), permit: None }
     }
 
     /// Returns whether a statement may grow now. If not, the caller retries soon. `used` is the process's memory use in
     /// bytes.
     pub fn admits(&mut self, statement: u64, (pressure, used): (MemoryPressure, usize), now: Duration) -> bool {
         self.statements.insert(statement);
-        if let Some(turn) = &mut self.turn {
+        if let Some(turn) = &mut self.permit {
             if used > turn.peak.0 + LEAST_GROWTH {
                 turn.peak = (used, now);
             }
@@ -83,10 +83,10 @@ impl MemoryQueue {
             None => self.waiters.push_back((statement, now)),
         }
         self.waiters.retain(|(_, asked_at)| now < *asked_at + SILENT_FOR);
-        let is_free = self.turn.as_ref().is_none_or(|turn| now >= turn.peak.1 + level_for);
+        let is_free = self.permit.as_ref().is_none_or(|turn| now >= turn.peak.1 + level_for);
         let is_next = is_free && self.waiters.pop_front_if(|(first, _)| *first == statement).is_some();
         if is_next {
-            self.turn = Some(GrowthTurn { statement, peak: (used, now), at_limit: None });
+            self.permit = Some(AllocationPermit { statement, peak: (used, now), at_limit: None });
         }
         is_next
     }
@@ -94,7 +94,7 @@ impl MemoryQueue {
     /// Decides what a statement does if its next allocation would exceed the process's memory limit. Returns true if it
     /// should wait for other statements to end, and false if it must fail.
     pub fn waits_at_limit(&mut self, statement: u64, now: Duration) -> bool {
-        let Some(turn) = self.turn.as_mut().filter(|turn| turn.statement == statement) else { return false };
+        let Some(turn) = self.permit.as_mut().filter(|turn| turn.statement == statement) else { return false };
         self.statements.len() > 1 && now < *turn.at_limit.get_or_insert(now) + AT_LIMIT_FOR
     }
 
@@ -102,7 +102,7 @@ impl MemoryQueue {
     pub fn leave(&mut self, statement: u64) {
         self.statements.remove(&statement);
         self.waiters.retain(|(waiter, _)| *waiter != statement);
-        self.turn.take_if(|turn| turn.statement == statement);
+        self.permit.take_if(|turn| turn.statement == statement);
     }
 }
 

@@ -59,12 +59,12 @@ pub struct IndexCursor {
     fetches_rows: bool,
     batch_rows: usize,
     filters: Vec<KeyFilter>,
-    merged: Shards,
+    merged_shards: Shards,
     /// The number of index entries that a cursor with filters requests at a time. It grows with every fetch, whereas
     /// `batch_rows` grows only if some entry passed the filters.
     filtered_page_rows: usize,
     /// The read-ahead request for the next part of the scan.
-    ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
+    read_ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
 }
 
 impl IndexCursor {
@@ -96,7 +96,7 @@ impl IndexCursor {
     /// Makes a cursor over a hash-sharded index return its entries in value order, by merging all shards. The cursor's
     /// ranges must be given without the shard byte.
     pub fn merging(self, shards: Shards) -> Self {
-        IndexCursor { merged: shards, ..self }
+        IndexCursor { merged_shards: shards, ..self }
     }
 
     /// Makes the cursor skip the entries that fail one of the filters.
@@ -126,7 +126,7 @@ impl IndexCursor {
             return Step::Row(key, value);
         }
         if self.has_entry() && !self.fetches_rows {
-            return self.entry().map_or(Step::End, |(key, value)| Step::Row(key, value));
+            return self.next_entry().map_or(Step::End, |(key, value)| Step::Row(key, value));
         }
         if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
     }
@@ -146,13 +146,13 @@ impl IndexCursor {
     }
 
     #[inline]
-    fn entry(&mut self) -> Option<(&[u8], &[u8])> {
+    fn next_entry(&mut self) -> Option<(&[u8], &[u8])> {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
     /// Puts newly received scan responses at the front of the buffer. The ranges at the end that the request did not
     /// reach are put back into `ranges`, to be requested again.
-    fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
+    fn push_pages(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
             match page.rest {
@@ -180,7 +180,7 @@ pub struct IndexRead<'a> {
 #[derive(Default)]
 struct KeyBatch {
     keys: SmallVec<[Bytes; 4]>,
-    owners: SmallVec<[usize; 4]>,
+    cursor_indexes: SmallVec<[usize; 4]>,
     /// The buffer from which the keys in `keys` are cut, to save one allocation per key.
     buffer: BytesMut,
 }
@@ -193,7 +193,7 @@ impl KeyBatch {
         }
         index.append_row_key(key, value, &mut self.buffer)?;
         self.keys.push(self.buffer.split().freeze());
-        self.owners.push(owner);
+        self.cursor_indexes.push(owner);
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl KeyBatch {
             [key] => [Box::pin(txn.get(key)).await?].into(),
             keys => Box::pin(txn.get_many(keys)).await?.into(),
         };
-        Ok(self.owners.into_iter().zip(self.keys).zip(values))
+        Ok(self.cursor_indexes.into_iter().zip(self.keys).zip(values))
     }
 }
 
@@ -241,7 +241,7 @@ impl IndexRead<'_> {
             {
                 let count = cursor.keys.len().min(cursor.batch_rows).min(most_keys - batch.keys.len());
                 batch.keys.extend(cursor.keys.drain(..count));
-                batch.owners.resize(batch.keys.len(), owner);
+                batch.cursor_indexes.resize(batch.keys.len(), owner);
             }
             if let Some(index) = self.rows_of {
                 for ((owner, key), value) in std::mem::take(&mut batch).get(self.txn).await? {
@@ -250,7 +250,7 @@ impl IndexRead<'_> {
             }
         }
         let first = &mut cursors[0];
-        if first.filters.is_empty() || batch.owners.first() == Some(&0) {
+        if first.filters.is_empty() || batch.cursor_indexes.first() == Some(&0) {
             first.batch_rows = MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH);
         }
         (first.filtered_page_rows, first.returned_count) =
@@ -279,17 +279,17 @@ impl IndexRead<'_> {
     async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
         let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
         let first = &mut cursors[0];
-        if first.merged.is_sharded() {
+        if first.merged_shards.is_sharded() {
             let range = first.pages.pop_front().and_then(|page| page.rest).or_else(|| first.ranges.pop_front());
             if let Some(range) = range {
-                let page = Box::pin(shard_merge::first_page(self.txn, first.merged, &range, options)).await?;
+                let page = Box::pin(shard_merge::first_page(self.txn, first.merged_shards, &range, options)).await?;
                 first.fetches_rows = self.rows_of.is_some();
-                first.accept([page].into_iter());
+                first.push_pages([page].into_iter());
             }
             return Ok(());
         }
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
-            let mut pages = match first.ahead.take() {
+            let mut pages = match first.read_ahead.take() {
                 Some(ahead) => ahead.await?,
                 None => Box::pin(self.txn.scan_spans(&[rest], options)).await?,
             };
@@ -301,9 +301,9 @@ impl IndexRead<'_> {
                 && !rows.is_empty()
                 && !self.txn.is_serializable()
             {
-                first.ahead = Some(self.txn.scan_span_ahead(rest.clone(), options));
+                first.read_ahead = Some(self.txn.scan_span_ahead(rest.clone(), options));
             }
-            first.accept(pages.into_iter());
+            first.push_pages(pages.into_iter());
             return Ok(());
         }
         let (mut spans, mut counts) = (SmallVec::<[KeyRange; 1]>::new(), SmallVec::<[usize; 2]>::new());
@@ -321,7 +321,7 @@ impl IndexRead<'_> {
             cursor.fetches_rows = self.rows_of.is_some();
             let start = pages.len() - count;
             cursor.apply_filters(&mut pages[start..], self.reverse);
-            cursor.accept(pages.drain(start..));
+            cursor.push_pages(pages.drain(start..));
         }
         Ok(())
     }
@@ -341,7 +341,7 @@ fn take_entries(
         let end = most_keys.min(batch.keys.len() + cursor.batch_rows);
         while batch.keys.len() < end
             && cursor.has_entry()
-            && let Some(entry) = cursor.entry()
+            && let Some(entry) = cursor.next_entry()
         {
             batch.push_row_of(owner, index, entry)?;
         }

@@ -32,7 +32,7 @@ impl KeyFilter {
     /// to be scanned, past keys that cannot pass.
     pub(super) fn apply(&self, page: &mut SpanPage, reverse: bool) {
         if let Some(rest) = &page.rest
-            && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection(key))
+            && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection_skip_hint(key))
         {
             let join = |tail: &[u8]| Bytes::from([head, tail].concat());
             let (lower, higher) = self.ranges.split_at(below);
@@ -43,14 +43,14 @@ impl KeyFilter {
                 (true, None, _) => KeyRange::new(Bytes::new(), join(&[])),
             });
         }
-        page.rows = page.rows.filter(|key| self.rejection(key).is_none());
+        page.rows = page.rows.filter(|key| self.rejection_skip_hint(key).is_none());
     }
 
     /// Returns `None` if the key passes the filter. A corrupt key passes too, so that decoding it reports the error.
     ///
     /// For a rejected key, returns the data needed to skip ahead: the key's bytes before the filtered column, and the
     /// number of allowed ranges below its value.
-    fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
+    fn rejection_skip_hint<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
         let mut tail = key.get(PREFIX_LEN..)?;
         self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;
         let below = self.ranges.partition_point(|range| *range.start <= *tail);

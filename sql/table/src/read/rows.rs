@@ -32,11 +32,11 @@ pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
 pub struct RowShape {
     codec: TableCodec,
     /// For each output column, the index of the Arrow column builder that produces it.
-    output: Vec<usize>,
+    output_builders: Vec<usize>,
     /// The column type of each builder.
     types: Vec<ColumnType>,
     /// For each table column, the index of its Arrow column builder, or `None` if the scan does not return the column.
-    places: Vec<Option<usize>>,
+    builder_by_column: Vec<Option<usize>>,
     schema: SchemaRef,
 }
 
@@ -51,7 +51,13 @@ impl RowShape {
             })
         };
         let output = columns.iter().map(place).collect();
-        RowShape { codec: TableCodec::new(table), schema: Arc::new(schema_of(table, &columns)), output, types, places }
+        RowShape {
+            codec: TableCodec::new(table),
+            schema: Arc::new(schema_of(table, &columns)),
+            output_builders: output,
+            types,
+            builder_by_column: places,
+        }
     }
 
     /// Returns the Arrow schema of the batches.
@@ -88,9 +94,9 @@ impl RowBuilder {
         shape.codec.cells(
             key,
             value,
-            |at| shape.places[at].is_some(),
+            |at| shape.builder_by_column[at].is_some(),
             |at, cell| {
-                let Some(place) = shape.places[at] else { return Ok(()) };
+                let Some(place) = shape.builder_by_column[at] else { return Ok(()) };
                 let (builder, len) = &mut builders[place];
                 *len += 1;
                 match cell {
@@ -121,7 +127,7 @@ impl RowBuilder {
     pub fn finish(mut self) -> SqlResult<RecordBatch> {
         let mut columns = Vec::from_iter(self.builders.iter_mut().map(|(builder, _)| builder.finish()));
         columns.iter_mut().for_each(Array::shrink_to_fit);
-        let columns = self.shape.output.iter().map(|place| Arc::clone(&columns[*place])).collect();
+        let columns = self.shape.output_builders.iter().map(|place| Arc::clone(&columns[*place])).collect();
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
         RecordBatch::try_new_with_options(Arc::clone(&self.shape.schema), columns, &options)
             .map_err(|error| SqlError::internal(error.to_string()))

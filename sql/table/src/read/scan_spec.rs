@@ -50,7 +50,7 @@ struct SpecColumn {
     #[prost(bool, tag = "5")]
     nullable: bool,
     #[prost(bytes = "bytes", optional, tag = "6")]
-    missing: Option<Bytes>,
+    missing_value: Option<Bytes>,
     #[prost(bool, tag = "7")]
     has_key_prefix: bool,
     #[prost(string, optional, tag = "40")]
@@ -77,7 +77,7 @@ impl ScanSpec {
             type_mod: column.column_type.type_mod,
             name: column.name.clone(),
             nullable: column.nullable,
-            missing: column.missing.clone(),
+            missing_value: column.missing.clone(),
             has_key_prefix: !column.has_legacy_keys,
             collator: column.collator.map(Collator::stored),
         };
@@ -103,7 +103,7 @@ impl ScanSpec {
                 PgType::of_column(column.type_oid).ok_or(format!("type {} is not known here", column.type_oid))?;
             Ok(ColumnDescriptor {
                 nullable: column.nullable,
-                missing: column.missing,
+                missing: column.missing_value,
                 has_legacy_keys: !column.has_key_prefix,
                 collator: column
                     .collator

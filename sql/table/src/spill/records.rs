@@ -52,7 +52,7 @@ struct Block {
 pub struct RecordStore {
     reservation: Reservation,
     /// The memory that the store needs even when it has spilled: `tail`, the list of blocks, and the cached ones.
-    buffers: OperatorMemory,
+    buffer_memory: OperatorMemory,
     is_on_disk: bool,
     blocks: Vec<Block>,
     /// The last block of records, which is still being filled: the records' bytes, and their end offsets.
@@ -61,9 +61,9 @@ pub struct RecordStore {
     block_bytes: usize,
     file: Option<SpillFile>,
     /// The blocks of the temporary file that are currently loaded into memory, least recently used first.
-    cached: Vec<usize>,
+    cached_blocks: Vec<usize>,
     /// The block that was read last.
-    current: usize,
+    current_block: usize,
     /// Whether a reader has ever moved backwards in the temporary file. If so, several blocks are cached instead of
     /// one.
     is_random: bool,
@@ -75,15 +75,15 @@ impl RecordStore {
     pub fn new(space: &SpillSpace) -> Self {
         RecordStore {
             reservation: space.reservation(),
-            buffers: OperatorMemory::default(),
+            buffer_memory: OperatorMemory::default(),
             is_on_disk: false,
             blocks: Vec::new(),
             tail: Default::default(),
             len: 0,
             block_bytes: 0,
             file: None,
-            cached: Vec::new(),
-            current: 0,
+            cached_blocks: Vec::new(),
+            current_block: 0,
             is_random: false,
         }
     }
@@ -111,18 +111,18 @@ impl RecordStore {
         };
         ends.extend_from_slice(&end.to_le_bytes());
         self.len += 1;
-        if records.len() + ends.len() >= BLOCK_BYTES.min(self.reservation.floor()) {
+        if records.len() + ends.len() >= BLOCK_BYTES.min(self.reservation.guaranteed_bytes()) {
             self.end_block()?;
         }
-        self.count_buffers();
+        self.update_buffer_memory();
         Ok(())
     }
 
     #[inline]
-    fn count_buffers(&mut self) {
-        let cached: usize = self.cached.iter().map(|at| self.blocks[*at].content.capacity()).sum();
+    fn update_buffer_memory(&mut self) {
+        let cached: usize = self.cached_blocks.iter().map(|at| self.blocks[*at].content.capacity()).sum();
         let tail = self.tail.0.capacity() + self.tail.1.capacity();
-        self.buffers.set(cached + tail + self.blocks.capacity() * size_of::<Block>());
+        self.buffer_memory.set(cached + tail + self.blocks.capacity() * size_of::<Block>());
     }
 
     fn end_block(&mut self) -> SqlResult<()> {
@@ -171,12 +171,12 @@ impl RecordStore {
     /// Removes all records. Existing cursors become invalid.
     pub fn clear(&mut self) {
         self.blocks.clear();
-        self.cached.clear();
+        self.cached_blocks.clear();
         self.tail.0.clear();
         self.tail.1.clear();
-        (self.len, self.block_bytes, self.current, self.file) = (0, 0, 0, None);
+        (self.len, self.block_bytes, self.current_block, self.file) = (0, 0, 0, None);
         self.reservation.try_resize(0);
-        self.count_buffers();
+        self.update_buffer_memory();
     }
 
     /// Returns the record at `cursor` and advances the cursor, or returns `None` at the end. Fails as
@@ -195,11 +195,11 @@ impl RecordStore {
         let record = match index.checked_sub(self.tail_start()) {
             Some(at) => record_at(&self.tail.0, &self.tail.1, at),
             None => {
-                let block = &self.blocks[self.current];
+                let block = &self.blocks[self.current_block];
                 if !block.records.contains(&index) || block.content.is_empty() {
                     self.load(self.blocks.partition_point(|block| block.records.end <= index))?;
                 }
-                let block = &self.blocks[self.current];
+                let block = &self.blocks[self.current_block];
                 let (records, ends) = block.content.split_at(block.bytes - block.records.len() * END_BYTES);
                 record_at(records, ends, index - block.records.start)
             }
@@ -209,20 +209,20 @@ impl RecordStore {
 
     /// Makes a block the current one, and reads it from the file if necessary.
     fn load(&mut self, at: usize) -> SqlResult<()> {
-        self.is_random |= at < self.current;
-        self.current = at;
+        self.is_random |= at < self.current_block;
+        self.current_block = at;
         let Some(file) = &self.file else { return Ok(()) };
-        self.cached.retain(|cached| *cached != at);
+        self.cached_blocks.retain(|cached| *cached != at);
         if self.blocks[at].content.is_empty() {
             let mut content = Vec::new();
-            if self.cached.len() >= if self.is_random { CACHED_BLOCKS } else { 1 } {
-                content = std::mem::take(&mut self.blocks[self.cached.remove(0)].content);
+            if self.cached_blocks.len() >= if self.is_random { CACHED_BLOCKS } else { 1 } {
+                content = std::mem::take(&mut self.blocks[self.cached_blocks.remove(0)].content);
             }
             file.read(self.blocks[at].extent, &mut content)?;
             self.blocks[at].content = content;
         }
-        self.cached.push(at);
-        self.count_buffers();
+        self.cached_blocks.push(at);
+        self.update_buffer_memory();
         Ok(())
     }
 }

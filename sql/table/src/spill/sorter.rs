@@ -45,7 +45,7 @@ pub struct Sorter {
     runs: Vec<(u32, RecordStore)>,
     /// The index of the next entry to return; `None` until reading has begun.
     position: Option<usize>,
-    merge: Option<Merge>,
+    merge: Option<RunMerger>,
 }
 
 impl Sorter {
@@ -107,7 +107,7 @@ impl Sorter {
             self.sort();
         } else if self.position.is_none() {
             self.write_run()?;
-            self.merge = Some(Merge::new(self.runs.drain(..))?);
+            self.merge = Some(RunMerger::new(self.runs.drain(..))?);
         }
         let position = self.position.get_or_insert(0);
         if let Some(merge) = &mut self.merge {
@@ -147,7 +147,7 @@ impl Sorter {
             && self.runs[first].0 == self.runs[self.runs.len() - 1].0
         {
             let (level, mut run, mut record) = (self.runs[first].0 + 1, RecordStore::on_disk(&self.space), Vec::new());
-            let mut merge = Merge::new(self.runs.drain(first..))?;
+            let mut merge = RunMerger::new(self.runs.drain(first..))?;
             while let Some((key, payload)) = merge.next()? {
                 record.clear();
                 pack(key, &mut record);
@@ -190,7 +190,7 @@ struct RunHead {
     payload: Vec<u8>,
 }
 
-struct Merge {
+struct RunMerger {
     runs: Vec<(RecordStore, RecordCursor)>,
     heads: BinaryHeap<Reverse<RunHead>>,
     current: Option<RunHead>,
@@ -198,10 +198,11 @@ struct Merge {
     head_memory: OperatorMemory,
 }
 
-impl Merge {
+impl RunMerger {
     fn new(runs: impl Iterator<Item = (u32, RecordStore)>) -> SqlResult<Self> {
         let runs = runs.map(|(_, run)| (run, RecordCursor::default())).collect();
-        let mut merge = Merge { runs, heads: BinaryHeap::new(), current: None, head_memory: OperatorMemory::default() };
+        let mut merge =
+            RunMerger { runs, heads: BinaryHeap::new(), current: None, head_memory: OperatorMemory::default() };
         (0..merge.runs.len()).try_for_each(|run| merge.refill(RunHead { run, ..RunHead::default() }))?;
         Ok(merge)
     }

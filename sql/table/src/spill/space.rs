@@ -38,11 +38,11 @@ const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// A memory pool with temporary files. Clones share both.
 #[derive(Clone, Debug)]
-pub struct SpillSpace(Arc<Pool>, Option<Arc<FileAccount>>);
+pub struct SpillSpace(Arc<Pool>, Option<Arc<TempFileCounters>>);
 
 /// Where closed temporary files are counted: a gateway's counters, and the oid of a database.
 #[derive(Debug)]
-struct FileAccount {
+struct TempFileCounters {
     counters: Arc<Counters>,
     database: u32,
 }
@@ -50,15 +50,15 @@ struct FileAccount {
 #[derive(Debug)]
 struct Pool {
     memory_bytes: usize,
-    floor: usize,
-    reserved: AtomicUsize,
+    guaranteed_bytes: usize,
+    reserved_bytes: AtomicUsize,
     /// How much may be reserved: `memory_bytes`, or less if the process was short of memory at the last measurement.
     capacity: AtomicUsize,
     /// The bytes that were asked for since the last measurement.
-    unmeasured: AtomicUsize,
+    unmeasured_bytes: AtomicUsize,
     disk_bytes: u64,
     on_disk: AtomicU64,
-    written: AtomicU64,
+    written_bytes: AtomicU64,
     driver: FileDriver,
 }
 
@@ -69,13 +69,13 @@ impl Pool {
         if !fits(self.memory_bytes) {
             return false;
         }
-        if self.unmeasured.fetch_add(more, Relaxed) + more < MEASURE_BYTES && fits(self.capacity.load(Relaxed)) {
+        if self.unmeasured_bytes.fetch_add(more, Relaxed) + more < MEASURE_BYTES && fits(self.capacity.load(Relaxed)) {
             return true;
         }
-        let affordable = self.reserved.load(Relaxed).saturating_add_signed(memory::operator_headroom());
+        let affordable = self.reserved_bytes.load(Relaxed).saturating_add_signed(memory::operator_headroom());
         let capacity = affordable.clamp(self.memory_bytes / SHRINK_DIVISOR, self.memory_bytes);
         self.capacity.store(capacity, Relaxed);
-        self.unmeasured.store(0, Relaxed);
+        self.unmeasured_bytes.store(0, Relaxed);
         fits(capacity)
     }
 }
@@ -112,19 +112,34 @@ impl SpillSpace {
     fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
         let floor = (memory_bytes / FLOORS_IN_POOL).clamp(1, FLOOR_BYTES);
         let (reserved, capacity, unmeasured, on_disk, written) = Default::default();
-        let pool = Pool { memory_bytes, floor, reserved, capacity, unmeasured, disk_bytes, on_disk, written, driver };
+        let pool = Pool {
+            memory_bytes,
+            guaranteed_bytes: floor,
+            reserved_bytes: reserved,
+            capacity,
+            unmeasured_bytes: unmeasured,
+            disk_bytes,
+            on_disk,
+            written_bytes: written,
+            driver,
+        };
         SpillSpace(Arc::new(pool), None)
     }
 
     /// Returns the same pool, with its files counted for the database that has the oid `database`.
     #[must_use]
     pub fn counted_in(&self, counters: Arc<Counters>, database: u32) -> Self {
-        SpillSpace(Arc::clone(&self.0), Some(Arc::new(FileAccount { counters, database })))
+        SpillSpace(Arc::clone(&self.0), Some(Arc::new(TempFileCounters { counters, database })))
     }
 
     /// Creates a memory reservation of zero bytes in this pool.
     pub fn reservation(&self) -> Reservation {
-        Reservation { space: self.clone(), floor: self.0.floor, granted: 0, used: OperatorMemory::default() }
+        Reservation {
+            space: self.clone(),
+            guaranteed_bytes: self.0.guaranteed_bytes,
+            granted_bytes: 0,
+            used_memory: OperatorMemory::default(),
+        }
     }
 
     /// Creates an empty temporary file. Fails with 53100 if the disk is full, and with 58030 on another I/O error.
@@ -143,22 +158,22 @@ impl SpillSpace {
         let grown = |reserved: usize| {
             reserved.checked_add(bytes).filter(|new_total| self.0.admits(bytes, |capacity| *new_total <= capacity))
         };
-        self.0.reserved.fetch_update(Relaxed, Relaxed, grown).is_ok()
+        self.0.reserved_bytes.fetch_update(Relaxed, Relaxed, grown).is_ok()
     }
 
     /// Charges the pool with `bytes` that are already allocated, even if that exceeds the pool's limit.
     pub fn grow(&self, bytes: usize) {
-        self.0.reserved.fetch_add(bytes, Relaxed);
+        self.0.reserved_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Releases bytes reserved by [`SpillSpace::try_grow`] or [`SpillSpace::grow`].
     pub fn shrink(&self, bytes: usize) {
-        self.0.reserved.fetch_sub(bytes, Relaxed);
+        self.0.reserved_bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Returns the total number of bytes ever written to the pool's files.
     pub fn written_bytes(&self) -> u64 {
-        self.0.written.load(Relaxed)
+        self.0.written_bytes.load(Relaxed)
     }
 }
 
@@ -166,10 +181,10 @@ impl SpillSpace {
 #[derive(Debug)]
 pub struct Reservation {
     space: SpillSpace,
-    floor: usize,
+    guaranteed_bytes: usize,
     /// The bytes that this reservation has taken from the pool. Its holder may use `floor` more bytes than this.
-    granted: usize,
-    used: OperatorMemory,
+    granted_bytes: usize,
+    used_memory: OperatorMemory,
 }
 
 impl Reservation {
@@ -179,27 +194,28 @@ impl Reservation {
     /// [`OperatorMemory`].
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
-        self.used.set(bytes);
-        let needed = bytes.saturating_sub(self.floor);
-        (needed <= self.granted && self.granted - needed < self.floor) || self.resize_grant(needed)
+        self.used_memory.set(bytes);
+        let needed = bytes.saturating_sub(self.guaranteed_bytes);
+        (needed <= self.granted_bytes && self.granted_bytes - needed < self.guaranteed_bytes)
+            || self.resize_grant(needed)
     }
 
     fn resize_grant(&mut self, needed: usize) -> bool {
-        let Some(new_total) = needed.checked_next_multiple_of(self.floor) else { return false };
+        let Some(new_total) = needed.checked_next_multiple_of(self.guaranteed_bytes) else { return false };
         let pool = &self.space.0;
-        let mut reserved = pool.reserved.load(Relaxed);
+        let mut reserved = pool.reserved_bytes.load(Relaxed);
         loop {
-            let others = reserved - self.granted;
+            let others = reserved - self.granted_bytes;
             let fits = |capacity: usize| new_total <= capacity.saturating_sub(others) / 2;
-            if new_total > self.granted && !pool.admits(new_total - self.granted, fits) {
+            if new_total > self.granted_bytes && !pool.admits(new_total - self.granted_bytes, fits) {
                 return false;
             }
-            match pool.reserved.compare_exchange_weak(reserved, others + new_total, Relaxed, Relaxed) {
+            match pool.reserved_bytes.compare_exchange_weak(reserved, others + new_total, Relaxed, Relaxed) {
                 Ok(_) => break,
                 Err(current) => reserved = current,
             }
         }
-        self.granted = new_total;
+        self.granted_bytes = new_total;
         true
     }
 
@@ -208,8 +224,8 @@ impl Reservation {
         &self.space
     }
 
-    pub(super) fn floor(&self) -> usize {
-        self.floor
+    pub(super) fn guaranteed_bytes(&self) -> usize {
+        self.guaranteed_bytes
     }
 }
 
@@ -240,7 +256,7 @@ impl SpillFile {
     /// error.
     pub fn append(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
         let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
-        let written = pool.written.fetch_add(length, Relaxed);
+        let written = pool.written_bytes.fetch_add(length, Relaxed);
         if written / DISK_CHECK_BYTES != (written + length) / DISK_CHECK_BYTES
             && self.file.free_bytes().map_err(write_error)? < DISK_RESERVE_BYTES + length
         {
@@ -320,7 +336,7 @@ mod tests {
         assert!(second.try_resize(500) && !second.try_resize(501) && space.reservation().try_resize(100));
         drop(first);
         assert!(second.try_resize(900) && second.try_resize(0));
-        assert_eq!(space.0.reserved.load(Relaxed), 0);
+        assert_eq!(space.0.reserved_bytes.load(Relaxed), 0);
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub struct AnalyzeOptions {
 
 impl AnalyzeOptions {
     /// Returns the options of an automatic analysis.
-    pub(super) fn automatic(catalog: Arc<CatalogSnapshot>) -> Self {
+    pub(super) fn for_auto_analyze(catalog: Arc<CatalogSnapshot>) -> Self {
         let format = FormatSettings::default();
         AnalyzeOptions { catalog, automatic: true, columns: Vec::new(), target: DEFAULT_TARGET, format }
     }
@@ -124,21 +124,21 @@ impl RowSample {
 
 /// The results of analysing the statistics objects of a table.
 #[derive(Default)]
-pub(super) struct ObjectAnalysis {
+pub(super) struct ExtendedStatsAnalysis {
     /// The new record of each object that was computed, by its id. The others keep their records.
     pub records: Vec<(u32, ObjectRecord)>,
     pub warnings: Vec<SqlError>,
 }
 
-impl ObjectAnalysis {
+impl ExtendedStatsAnalysis {
     /// Computes the objects of `table` from the samples of its `own` rows, and of those with its descendants. Unless
     /// the analysis is automatic, it fails if an expression does.
     pub fn new(table: &Table, options: &AnalyzeOptions, samples: [Option<RowSample>; 2]) -> SqlResult<Self> {
-        let mut all = ObjectAnalysis::default();
+        let mut all = ExtendedStatsAnalysis::default();
         for object in objects_of(&options.catalog, table.id).filter(|_| samples.iter().any(Option::is_some)) {
             match all.add(object, table, options, &samples) {
                 Err(error) if options.automatic || error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-                    all.warnings.push(not_computed(object, table).with_detail(error.message.clone()));
+                    all.warnings.push(not_computed_warning(object, table).with_detail(error.message.clone()));
                 }
                 result => result?,
             }
@@ -160,7 +160,7 @@ impl ObjectAnalysis {
                 && (options.columns.is_empty() || options.columns.contains(&column.name))
         };
         if !definition.columns.iter().all(is_analysed) {
-            self.warnings.push(not_computed(object, table));
+            self.warnings.push(not_computed_warning(object, table));
             return Ok(());
         }
         let target = definition.target(options.target);
@@ -170,14 +170,14 @@ impl ObjectAnalysis {
         }
         let analyze = |sample: &RowSample| definition.analyze(&sample.rows, sample.total, target, &options.format);
         let mut record = definition.empty_record();
-        record.own = own_sample.as_ref().map(analyze).transpose()?;
-        record.inherited = inherited.as_ref().map(analyze).transpose()?;
+        record.own_stats = own_sample.as_ref().map(analyze).transpose()?;
+        record.inherited_stats = inherited.as_ref().map(analyze).transpose()?;
         self.records.push((object.id, record));
         Ok(())
     }
 }
 
-fn not_computed(object: &Object, table: &Table) -> SqlError {
+fn not_computed_warning(object: &Object, table: &Table) -> SqlError {
     let message = format!(
         "statistics object \"{}.{}\" could not be computed for relation \"{}.{}\"",
         object.schema, object.name, table.schema, table.name

@@ -25,7 +25,7 @@ use super::{
     analysis::RowSample,
     distribution::{DEFAULT_TARGET, Distribution, is_text_array},
     elements::element_type,
-    object::{average_width, column_target, for_type, ranked},
+    object::{adapt_to_type, average_width, column_target, rank_values},
     sample::{ColumnSummary, Summary},
 };
 use crate::expression::{Evaluator, Expression};
@@ -79,12 +79,12 @@ impl ColumnRecord {
         summary: Option<&ColumnSummary>,
         target: u32,
     ) -> SqlResult<Self> {
-        let ranks = ranked(values, type_oid, collator)?;
+        let ranks = rank_values(values, type_oid, collator)?;
         let distinct = summary.map_or_else(|| ranks.distinct(rows), |column_summary| column_summary.distinct);
         let mut found = Distribution::new(&ranks, rows, distinct, target);
         found.null_share = summary.map_or(found.null_share, |column_summary| column_summary.null_share);
         found.width = summary.map_or_else(|| average_width(values, type_oid), |column_summary| column_summary.width);
-        let mut distribution = for_type(&found, values, type_oid, collator, rows, target)?;
+        let mut distribution = adapt_to_type(&found, values, type_oid, collator, rows, target)?;
         let mut listed = Vec::new();
         for number in distribution.common.iter_mut().chain(&mut distribution.bounds) {
             listed.push(pg::io::send(type_oid, &values[ranks.first_rows[*number as usize]])?);
@@ -149,7 +149,7 @@ impl ColumnRecord {
 
 /// Describes the columns of `table` that are in `names`, or all if that is empty. `summary` is the table's own, and
 /// `None` if `sample` includes its descendants. Leaves out a column whose values have no binary format.
-pub(super) fn describe_columns(
+pub(super) fn compute_column_stats(
     table: &Table,
     sample: &RowSample,
     summary: Option<&Summary>,
@@ -268,11 +268,11 @@ pub async fn read(client: &Client, table: &Table) -> SqlResult<Vec<ColumnRecord>
     let [Some(rows)] = &stored[..] else { return Ok(Vec::new()) };
     let rows = SortedRun::parse(rows.clone()).map_err(store::corrupt)?;
     let Some(sample) = RowSample::of_stored(table, &[(table, &summary, &rows)])? else { return Ok(Vec::new()) };
-    Ok(describe_columns(table, &sample, Some(&summary), &[], summary.target.unwrap_or(DEFAULT_TARGET)))
+    Ok(compute_column_stats(table, &sample, Some(&summary), &[], summary.target.unwrap_or(DEFAULT_TARGET)))
 }
 
 /// Writes `columns` in `txn`. The table's other records stay.
-pub(super) async fn update(txn: &Txn, table: &Table, mut columns: Vec<ColumnRecord>) -> SqlResult<()> {
+pub(super) async fn write_records(txn: &Txn, table: &Table, mut columns: Vec<ColumnRecord>) -> SqlResult<()> {
     if !txn.client().pd().known_cluster_version().allows(Feature::ExtendedObjects) {
         return Ok(());
     }

@@ -73,16 +73,16 @@ impl RankedValues {
 
     /// Estimates the number of distinct values, not counting NULL, in a table of `rows` rows.
     pub fn distinct(&self, rows: f64) -> f64 {
-        distinct(self.counts.iter().map(|count| *count as usize), self.ranks.len() as f64 / rows.max(1.0))
+        estimate_ndistinct(self.counts.iter().map(|count| *count as usize), self.ranks.len() as f64 / rows.max(1.0))
     }
 
     /// Returns whether the value of this rank is short enough to be listed. NULL is.
-    pub(super) fn is_listable(&self, rank: u32) -> bool {
+    pub(super) fn is_short_enough(&self, rank: u32) -> bool {
         self.lengths.get(rank as usize).is_none_or(|length| *length <= MAX_VALUE_BYTES)
     }
 
     /// Lowers a statistics target so far that a list of these values stays within `MAX_LIST_BYTES`.
-    pub(super) fn affordable(&self, target: u32) -> usize {
+    pub(super) fn cap_target(&self, target: u32) -> usize {
         let longest = self.lengths.iter().copied().filter(|length| *length <= MAX_VALUE_BYTES).max().unwrap_or(0);
         (target as usize).min(MAX_LIST_BYTES / longest.max(1))
     }
@@ -101,7 +101,7 @@ impl RankedValues {
 /// Estimates the number of distinct values with Duj1 of Haas and Stokes, "Estimating the Number of Classes in a Finite
 /// Population" (1998). `counts` says how often each sampled value occurs, and `share` is the sampled fraction of the
 /// table.
-pub(super) fn distinct(counts: impl Iterator<Item = usize>, share: f64) -> f64 {
+pub(super) fn estimate_ndistinct(counts: impl Iterator<Item = usize>, share: f64) -> f64 {
     let (mut kinds, mut once, mut values) = (0.0_f64, 0.0_f64, 0.0_f64);
     for count in counts {
         (kinds, once, values) = (kinds + 1.0, once + f64::from(count == 1), values + count as f64);
@@ -171,16 +171,16 @@ impl Distribution {
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at
     /// most. Leaves `width` and `values` to the caller.
     pub fn new(sample: &RankedValues, rows: f64, distinct: f64, target: u32) -> Self {
-        let (drawn, target) = (sample.ranks.len().max(1) as f64, sample.affordable(target));
+        let (drawn, target) = (sample.ranks.len().max(1) as f64, sample.cap_target(target));
         let null_share = f64::from(sample.count(NULL)) / drawn;
-        let listable = || (0..sample.counts.len() as u32).filter(|rank| sample.is_listable(*rank));
+        let listable = || (0..sample.counts.len() as u32).filter(|rank| sample.is_short_enough(*rank));
         let mut common = Vec::from_iter(listable().filter(|rank| sample.count(*rank) > 1));
         common.sort_by_key(|rank| Reverse(sample.count(*rank)));
         common.truncate(target);
         let is_complete = common.len() == sample.counts.len() && distinct * 10.0 <= rows;
         if !is_complete && drawn < rows {
             let counts = Vec::from_iter(common.iter().map(|rank| f64::from(sample.count(*rank))));
-            common.truncate(significant(&counts, distinct, null_share, drawn, rows));
+            common.truncate(significant_mcv_count(&counts, distinct, null_share, drawn, rows));
         }
         let mut is_common = vec![false; sample.counts.len()];
         common.iter().for_each(|rank| is_common[*rank as usize] = true);
@@ -208,7 +208,7 @@ impl Distribution {
 
 /// Returns how many of the descending `counts` are significant: two standard deviations of the hypergeometric
 /// distribution above the count of an average unlisted value. The sample has `drawn` of the table's `rows` rows.
-fn significant(counts: &[f64], distinct: f64, null_share: f64, drawn: f64, rows: f64) -> usize {
+fn significant_mcv_count(counts: &[f64], distinct: f64, null_share: f64, drawn: f64, rows: f64) -> usize {
     let mut before: f64 = counts.iter().sum();
     for (at, count) in counts.iter().enumerate().rev() {
         before -= count;

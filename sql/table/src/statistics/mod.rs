@@ -54,7 +54,7 @@ use proto::keyspace::{SQL_KEYSPACE, index_range};
 use tokio::{runtime::Handle, sync::Notify};
 
 use self::{
-    analysis::{AutomaticEvaluator, ObjectAnalysis, RowSample},
+    analysis::{AutomaticEvaluator, ExtendedStatsAnalysis, RowSample},
     column::{ColumnRecord, IndexAnalysis},
     object::{CachedObject, ObjectRecord, ObjectStatistics, objects_of},
     sample::Sampler,
@@ -119,7 +119,7 @@ pub struct TableStatistics {
     /// A cache of the sample's columns as Arrow arrays, for the columnar query engine. Keyed by column id and type.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
     /// The columns of the sample that the planner has decoded, by their ids and types.
-    values: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
+    decoded_columns: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
     objects: Arc<[CachedObject]>,
 }
 
@@ -137,7 +137,7 @@ impl TableStatistics {
             drawn,
             borders,
             decoded: Mutex::default(),
-            values: Mutex::default(),
+            decoded_columns: Mutex::default(),
             objects,
         }
     }
@@ -156,7 +156,7 @@ impl TableStatistics {
     /// Returns the sample's values of the table's column at position `at`, or `None` if the sample does not decode.
     pub fn sample_column(&self, table: &Table, at: usize) -> Option<SampleColumn> {
         let ColumnDescriptor { id, column_type, .. } = table.columns[at];
-        if let Some(cached) = self.values.lock().get(&(id, column_type)) {
+        if let Some(cached) = self.decoded_columns.lock().get(&(id, column_type)) {
             return Some(Arc::clone(cached));
         }
         let (codec, mut row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
@@ -166,7 +166,7 @@ impl TableStatistics {
             values::value(&std::mem::take(&mut row[at]), column_type).ok()
         });
         let column = column.collect::<Option<SampleColumn>>()?;
-        self.values.lock().insert((id, column_type), Arc::clone(&column));
+        self.decoded_columns.lock().insert((id, column_type), Arc::clone(&column));
         Some(column)
     }
 
@@ -227,12 +227,12 @@ pub struct Statistics {
     client: Client,
     clock: Arc<dyn Clock>,
     /// The low-priority tokio runtime on which automatic ANALYZE runs.
-    background: Option<Handle>,
+    background_runtime: Option<Handle>,
     cache: Mutex<Cache>,
     counters: Arc<Counters>,
     /// The ids of tables for which the planner found no statistics.
-    missing: Mutex<BTreeSet<u32>>,
-    wanted: Notify,
+    tables_without_stats: Mutex<BTreeSet<u32>>,
+    analyze_requested: Notify,
 }
 
 /// The stored statistics of a table, if it was ever analysed.
@@ -289,7 +289,7 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
 
 /// Describes the expressions of a table's indexes from the rows that `sampler` has drawn. Unless the analysis is
 /// automatic, it fails if an expression does.
-fn describe_indexes(
+fn compute_index_stats(
     table: &Table,
     sampler: &Sampler,
     options: &AnalyzeOptions,
@@ -341,7 +341,15 @@ impl Statistics {
     /// task of [`Statistics::keep_fresh`].
     pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<Counters>) -> Self {
         let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
-        Statistics { client, clock, background, cache, counters, missing: Mutex::default(), wanted: Notify::new() }
+        Statistics {
+            client,
+            clock,
+            background_runtime: background,
+            cache,
+            counters,
+            tables_without_stats: Mutex::default(),
+            analyze_requested: Notify::new(),
+        }
     }
 
     /// Returns the number of rows that this SQL node has inserted into the table, less those that it has deleted,
@@ -365,7 +373,7 @@ impl Statistics {
             {
                 (entry.statistics, entry.net_rows) = (Some(Arc::new(grown)), net_rows);
                 if added >= URGENT_ROWS {
-                    self.wanted.notify_one();
+                    self.analyze_requested.notify_one();
                 }
             }
         }
@@ -380,13 +388,13 @@ impl Statistics {
         }
         let stored = read(&self.client, table.storage_id).await?;
         if stored.is_none() {
-            self.missing.lock().insert(table.id);
+            self.tables_without_stats.lock().insert(table.id);
         }
-        self.remember(table, stored);
+        self.cache_statistics(table, stored);
         Ok(self.cached(table).flatten())
     }
 
-    fn remember(&self, table: &Table, stored: Option<TableStatistics>) {
+    fn cache_statistics(&self, table: &Table, stored: Option<TableStatistics>) {
         let (read_at, net_rows) = (self.clock.now(), stored.as_ref().map_or(0, |_| self.net_rows(table)));
         let analysed_us =
             |statistics: Option<&TableStatistics>| statistics.map_or(0, |statistics| statistics.summary.analysed_us);
@@ -437,7 +445,7 @@ impl Statistics {
         evaluator: Option<SharedEvaluator<'_>>,
         job: Option<Job>,
     ) -> SqlResult<Vec<SqlError>> {
-        let sampled = self.sample(table, options, evaluator, job.as_ref()).await;
+        let sampled = self.sample_and_store(table, options, evaluator, job.as_ref()).await;
         let (narrow, warnings) = if let Some(job) = job { job.end(sampled) } else { sampled }?;
         let counter = if options.automatic { Counter::AutomaticAnalyses } else { Counter::Analyses };
         self.counters.add(counter, pg::oids::oid_of(table.id), 1);
@@ -445,7 +453,7 @@ impl Statistics {
             return Ok(warnings);
         }
         let job = options.automatic.then(|| self.client.jobs().start(JobKind::ColumnBlocks, table.rows().start, 0));
-        let built = self.build_blocks(table, &narrow, job.as_ref()).await;
+        let built = self.build_columnar_cache(table, &narrow, job.as_ref()).await;
         if let Err(error) = if let Some(job) = job { job.end(built) } else { built } {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
@@ -465,9 +473,9 @@ impl Statistics {
         let members =
             Vec::from_iter(summaries.iter().map(|(member, stored)| (*member, &stored.summary, &stored.sample)));
         let Some(sample) = RowSample::of_stored(table, &members)? else { return Ok(()) };
-        let columns = column::describe_columns(table, &sample, None, &options.columns, options.target);
+        let columns = column::compute_column_stats(table, &sample, None, &options.columns, options.target);
         let txn = self.client.begin().await?;
-        column::update(&txn, table, columns).await?;
+        column::write_records(&txn, table, columns).await?;
         column::commit(&txn).await
     }
 
@@ -475,7 +483,7 @@ impl Statistics {
     pub async fn follow_rewrite(&self, old: &Table, new: &Table) -> SqlResult<()> {
         let Some(before) = read(&self.client, old.storage_id).await? else { return Ok(()) };
         let (Summary { rows, bytes, columns, .. }, sample) =
-            self.draw(std::slice::from_ref(new), None).await?.finish(new)?;
+            self.sample_tables(std::slice::from_ref(new), None).await?.finish(new)?;
         let summary = Summary { rows, bytes, columns, ..before.summary };
         let txn = self.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, new.storage_id), record::versioned(&summary))?;
@@ -485,11 +493,11 @@ impl Statistics {
 
     /// Draws a sample of a table's committed rows, in the form in which it is stored.
     pub async fn draw_sample(&self, table: &Table) -> SqlResult<SortedRun> {
-        Ok(self.draw(std::slice::from_ref(table), None).await?.finish(table)?.1)
+        Ok(self.sample_tables(std::slice::from_ref(table), None).await?.finish(table)?.1)
     }
 
     /// Draws one sample from the rows of all `tables`.
-    async fn draw(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
+    async fn sample_tables(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
         let (reader, mut sampler) = (self.client.begin().await?, Sampler::default());
         for table in tables {
             let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
@@ -509,18 +517,22 @@ impl Statistics {
         sampler: &Sampler,
         options: &AnalyzeOptions,
         job: Option<&Job>,
-    ) -> SqlResult<ObjectAnalysis> {
+    ) -> SqlResult<ExtendedStatsAnalysis> {
         let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
         let inherited = match family.len() > 1 {
-            true => RowSample::new(&self.draw(&family, job).await?, table, &family)?,
+            true => RowSample::new(&self.sample_tables(&family, job).await?, table, &family)?,
             false => None,
         };
-        ObjectAnalysis::new(table, options, [RowSample::new(sampler, table, std::slice::from_ref(table))?, inherited])
+        ExtendedStatsAnalysis::new(
+            table,
+            options,
+            [RowSample::new(sampler, table, std::slice::from_ref(table))?, inherited],
+        )
     }
 
     /// Samples a table and stores its statistics. Returns the columns for which to prebuild the columnar cache, and the
     /// warnings.
-    async fn sample(
+    async fn sample_and_store(
         &self,
         table: &Table,
         options: &AnalyzeOptions,
@@ -528,14 +540,14 @@ impl Statistics {
         job: Option<&Job>,
     ) -> SqlResult<(Vec<usize>, Vec<SqlError>)> {
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
-        let sampler = self.draw(std::slice::from_ref(table), job).await?;
+        let sampler = self.sample_tables(std::slice::from_ref(table), job).await?;
         let mut columns = match evaluator {
-            Some(evaluator) => describe_indexes(table, &sampler, options, evaluator)?,
+            Some(evaluator) => compute_index_stats(table, &sampler, options, evaluator)?,
             None => Vec::new(),
         };
         let objects = Vec::from_iter(objects_of(&options.catalog, table.id).map(|object| object.id));
-        let ObjectAnalysis { records, warnings } = match objects.is_empty() {
-            true => ObjectAnalysis::default(),
+        let ExtendedStatsAnalysis { records, warnings } = match objects.is_empty() {
+            true => ExtendedStatsAnalysis::default(),
             false => self.analyze_objects(table, &sampler, options, job).await?,
         };
         let (summary, sample) = sampler.finish(table)?;
@@ -543,10 +555,16 @@ impl Statistics {
         let summary = Summary { analysed_us, automatic: options.automatic, objects, target, ..summary };
         let narrow = narrow_columns(table, &summary);
         if let Some(stored) = RowSample::of_stored(table, &[(table, &summary, &sample)])? {
-            columns.extend(column::describe_columns(table, &stored, Some(&summary), &options.columns, options.target));
+            columns.extend(column::compute_column_stats(
+                table,
+                &stored,
+                Some(&summary),
+                &options.columns,
+                options.target,
+            ));
         }
         let txn = self.client.begin().await?;
-        column::update(&txn, table, columns).await?;
+        column::write_records(&txn, table, columns).await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         for (id, data) in &records {
@@ -554,11 +572,11 @@ impl Statistics {
         }
         column::commit(&txn).await?;
         let objects = cached_objects(&self.client, &summary.objects).await?;
-        self.remember(table, Some(TableStatistics::new(summary, sample, objects)));
+        self.cache_statistics(table, Some(TableStatistics::new(summary, sample, objects)));
         Ok((narrow, warnings))
     }
 
-    async fn build_blocks(&self, table: &Table, columns: &[usize], job: Option<&Job>) -> Result<(), kv::Error> {
+    async fn build_columnar_cache(&self, table: &Table, columns: &[usize], job: Option<&Job>) -> Result<(), kv::Error> {
         let (reader, pushdown) = (self.client.begin().await?, Some(ScanSpec::encode(table, columns)));
         let options = ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() };
         let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
@@ -569,10 +587,10 @@ impl Statistics {
     /// Analyses changed tables, one at a time, in an endless loop.
     pub async fn keep_fresh(self: Arc<Self>, catalog: Arc<LeasedCatalog>) {
         loop {
-            futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.wanted.notified())).await;
+            futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.analyze_requested.notified())).await;
             let current = catalog.current();
             self.counters.prune(&current);
-            let missing = std::mem::take(&mut *self.missing.lock());
+            let missing = std::mem::take(&mut *self.tables_without_stats.lock());
             for table in Vec::from_iter(current.tables().cloned()) {
                 let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
                 let changes = if missing.contains(&table.id) { changes.max(LEAST_CHANGES) } else { changes };
@@ -602,7 +620,7 @@ impl Statistics {
         let job = self.client.start_exclusive_job(JobKind::Statistics, table.rows().start, interval).await;
         let Some(job) = job else { return Ok(()) };
         let (statistics, database) = (Arc::clone(self), home.searched().database);
-        let options = AnalyzeOptions::automatic(home);
+        let options = AnalyzeOptions::for_auto_analyze(home);
         let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
         let analysis = async move {
             statistics.analyze_in_job(&table, &options, Some(&evaluator), Some(job)).await?;
@@ -610,7 +628,7 @@ impl Statistics {
             crate::counters::clear_modified_rows(&statistics.client, &table).await
         };
         let analysis = user_types::in_session(database, analysis);
-        let Some(background) = &self.background else { return analysis.await };
+        let Some(background) = &self.background_runtime else { return analysis.await };
         // Dropping the `result` handle cancels the analysis.
         let (analysis, result) = analysis.remote_handle();
         background.spawn(analysis);

@@ -93,7 +93,7 @@ struct SampleGroups {
 }
 
 impl SampleGroups {
-    fn whole(rows: usize) -> Self {
+    fn single_group(rows: usize) -> Self {
         SampleGroups { of_row: vec![0; rows], sizes: vec![rows], first_rows: vec![0] }
     }
 
@@ -136,7 +136,7 @@ impl MultivariateStatistics {
             return all;
         }
         if kinds.distinct || kinds.dependencies {
-            all.add_supersets(sample, kinds, &[], &SampleGroups::whole(drawn));
+            all.add_supersets(sample, kinds, &[], &SampleGroups::single_group(drawn));
             all.distinct.sort_by_key(|count| count.keys.len());
             all.dependencies.sort_by_key(|dependency| dependency.determinant.len());
         }
@@ -154,7 +154,7 @@ impl MultivariateStatistics {
             let (keys, groups) = ([keys, &[added][..]].concat(), groups.split(&sample[added as usize]));
             if kinds.distinct && keys.len() > 1 {
                 let share = groups.of_row.len() as f64 / self.rows.max(1) as f64;
-                let count = distribution::distinct(groups.sizes.iter().copied(), share);
+                let count = distribution::estimate_ndistinct(groups.sizes.iter().copied(), share);
                 self.distinct.push(DistinctCount { keys: keys.clone(), count });
             }
             for dependent in all.clone().filter(|other| kinds.dependencies && !keys.contains(other)) {
@@ -189,16 +189,16 @@ impl MultivariateStatistics {
 fn most_common(sample: &[RankedValues], drawn: usize, rows: f64, target: u32) -> Vec<Combination> {
     /// A combination is listed only if the relative standard error of its frequency is at most this.
     const MAX_ERROR: f64 = 0.2;
-    let groups = sample.iter().fold(SampleGroups::whole(drawn), |groups, key| groups.split(key));
+    let groups = sample.iter().fold(SampleGroups::single_group(drawn), |groups, key| groups.split(key));
     let (drawn, unseen) = (drawn as f64, (rows - drawn as f64).max(0.0));
     let least = drawn * unseen / (unseen + MAX_ERROR * MAX_ERROR * drawn * (rows - 1.0)).max(1.0);
     let frequent = groups.sizes.iter().zip(&groups.first_rows).filter(|(size, _)| **size as f64 >= least);
     let mut found = Vec::from_iter(
         frequent.map(|(size, row)| (Reverse(*size), Vec::from_iter(sample.iter().map(|key| key.ranks[*row])))),
     );
-    found.retain(|(_, ranks)| sample.iter().zip(ranks).all(|(key, rank)| key.is_listable(*rank)));
+    found.retain(|(_, ranks)| sample.iter().zip(ranks).all(|(key, rank)| key.is_short_enough(*rank)));
     found.sort_unstable();
-    found.truncate(sample.iter().map(|key| key.affordable(target)).min().unwrap_or(0));
+    found.truncate(sample.iter().map(|key| key.cap_target(target)).min().unwrap_or(0));
     let combination = |(Reverse(size), values): (Reverse<usize>, Vec<u32>)| Combination {
         frequency: size as f64 / drawn,
         base_frequency: sample.iter().zip(&values).map(|(key, rank)| f64::from(key.count(*rank)) / drawn).product(),

@@ -30,7 +30,7 @@ pub fn column_target(table: &TableDescriptor, column: &ColumnDescriptor) -> Opti
 }
 
 /// Ranks values of the type `type_oid`. All values of a type without an order get the same rank.
-pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
+pub(super) fn rank_values(values: &[Value], type_oid: u32, collator: Option<Collator>) -> SqlResult<RankedValues> {
     let is_ordered = pg::keys::is_ordered(type_oid);
     let key = |value: &Value| match value {
         Value::Null => Ok(None),
@@ -43,7 +43,7 @@ pub(super) fn ranked(values: &[Value], type_oid: u32, collator: Option<Collator>
 /// Adapts the distribution of sampled `values`, which stand for `rows` rows, to their type `type_oid`. As in
 /// PostgreSQL, documents and ranges are not listed and count as unique, and nothing is known of the values of a type
 /// without an order. Arrays and documents get a distribution of their elements.
-pub(super) fn for_type(
+pub(super) fn adapt_to_type(
     found: &Distribution,
     values: &[Value],
     type_oid: u32,
@@ -83,10 +83,10 @@ pub struct ObjectRecord {
     pub(super) types: Vec<i64>,
     /// The data about the table's own rows.
     #[prost(message, optional, tag = "2")]
-    pub(super) own: Option<MultivariateStatistics>,
+    pub(super) own_stats: Option<MultivariateStatistics>,
     /// The data about the rows of the table and of all its partitions or children.
     #[prost(message, optional, tag = "3")]
-    pub(super) inherited: Option<MultivariateStatistics>,
+    pub(super) inherited_stats: Option<MultivariateStatistics>,
 }
 
 /// The compiled definition of a statistics object.
@@ -139,7 +139,7 @@ impl Definition {
 
     /// Returns a record without data.
     pub(super) fn empty_record(&self) -> ObjectRecord {
-        ObjectRecord { types: self.types.clone(), own: None, inherited: None }
+        ObjectRecord { types: self.types.clone(), own_stats: None, inherited_stats: None }
     }
 
     /// Analyses the rows `sample` of a table with `rows` rows. Fails if an expression does.
@@ -154,13 +154,14 @@ impl Definition {
         for key in &self.keys {
             let computed = sample.iter().map(|row| values::value(&key.eval(row, evaluator)?, key.gives()));
             let computed = computed.collect::<SqlResult<Vec<_>>>()?;
-            all_ranks.push(ranked(&computed, key.gives().pg_type.oid(), key.collator())?);
+            all_ranks.push(rank_values(&computed, key.gives().pg_type.oid(), key.collator())?);
             all_values.push(computed);
         }
         let mut data = MultivariateStatistics::new(&all_ranks, rows, self.kinds, target);
         for (at, key) in self.keys.iter().enumerate() {
             let type_oid = key.gives().pg_type.oid();
-            data.keys[at] = for_type(&data.keys[at], &all_values[at], type_oid, key.collator(), rows as f64, target)?;
+            data.keys[at] =
+                adapt_to_type(&data.keys[at], &all_values[at], type_oid, key.collator(), rows as f64, target)?;
             let listed = data.renumber(at).into_iter().map(|rank| all_ranks[at].first_rows[rank as usize]);
             data.keys[at].values =
                 listed.map(|row| pg::io::send(type_oid, &all_values[at][row])).collect::<pg::Result<_>>()?;
@@ -176,7 +177,7 @@ impl Definition {
         if record.types != self.types {
             return None;
         }
-        for data in record.own.iter_mut().chain(&mut record.inherited) {
+        for data in record.own_stats.iter_mut().chain(&mut record.inherited_stats) {
             for (distribution, key) in data.keys.iter_mut().zip(&self.keys) {
                 distribution.renumber_oids(key.gives().pg_type.oid(), new_oid)?;
             }
@@ -187,7 +188,7 @@ impl Definition {
     /// Decodes the data about the table's own rows, or with `inherited` about those of its descendants too. Returns
     /// `None` if there is none, or if it no longer fits the types of the keys.
     pub fn decode(&self, record: &ObjectRecord, inherited: bool) -> Option<ObjectStatistics> {
-        let data = if inherited { record.inherited.as_ref() } else { record.own.as_ref() }?;
+        let data = if inherited { record.inherited_stats.as_ref() } else { record.own_stats.as_ref() }?;
         if record.types != self.types || data.keys.len() != self.keys.len() {
             return None;
         }
@@ -197,7 +198,7 @@ impl Definition {
         };
         Some(ObjectStatistics {
             values: self.keys.iter().zip(&data.keys).map(decoded).collect::<Option<_>>()?,
-            keys: self.keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
+            keys: self.keys.iter().map(|key| key.fold_constants(pg::fold::expression)).collect(),
             data: data.clone(),
         })
     }
@@ -219,12 +220,12 @@ type DecodedData = ((u64, u64), [Option<Arc<ObjectStatistics>>; 2]);
 pub(super) struct CachedObject {
     id: u32,
     record: ObjectRecord,
-    decoded: Mutex<Option<DecodedData>>,
+    decoded_data: Mutex<Option<DecodedData>>,
 }
 
 impl CachedObject {
     pub fn new(id: u32, record: ObjectRecord) -> Self {
-        CachedObject { id, record, decoded: Mutex::default() }
+        CachedObject { id, record, decoded_data: Mutex::default() }
     }
 
     /// Returns the approximate memory use in bytes, with the decoded form.
@@ -242,12 +243,12 @@ impl CachedObject {
     ) -> Option<Arc<ObjectStatistics>> {
         let object = catalog.object(self.id)?;
         let versions = (table.version, object.version);
-        if let Some((_, cached)) = self.decoded.lock().as_ref().filter(|(candidate, _)| *candidate == versions) {
+        if let Some((_, cached)) = self.decoded_data.lock().as_ref().filter(|(candidate, _)| *candidate == versions) {
             return cached[usize::from(inherited)].clone();
         }
         let definition = Definition::compile(object, table, catalog).ok();
         let both = [false, true].map(|inherited| definition.as_ref()?.decode(&self.record, inherited).map(Arc::new));
-        *self.decoded.lock() = Some((versions, both.clone()));
+        *self.decoded_data.lock() = Some((versions, both.clone()));
         both[usize::from(inherited)].clone()
     }
 }

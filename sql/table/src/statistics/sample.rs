@@ -12,7 +12,7 @@ use catalog::{TableDescriptor, error::SqlResult};
 use kv::{SortedRun, SortedRunBuilder};
 use prost::Message;
 
-use super::distribution::distinct;
+use super::distribution::estimate_ndistinct;
 use crate::codec::{TableCodec, table::alone};
 
 /// Number of rows sampled to estimate distinct values: PostgreSQL's default.
@@ -70,7 +70,7 @@ pub(super) struct Sampler {
     sampled_rows: BinaryHeap<(u64, Vec<u8>, Bytes)>,
     drawn_bytes: usize,
     /// The smallest key hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
-    bound: Option<u64>,
+    hash_cutoff: Option<u64>,
 }
 
 fn hash(bytes: &[u8]) -> u64 {
@@ -84,7 +84,7 @@ impl Sampler {
         let (hash, bytes) = (hash(key), key.len() + value.len());
         self.summary.rows += 1;
         self.summary.bytes += bytes as u64;
-        if self.bound.is_some_and(|bound| hash >= bound) {
+        if self.hash_cutoff.is_some_and(|bound| hash >= bound) {
             return;
         }
         self.sampled_rows.push((hash, key.to_vec(), Bytes::copy_from_slice(value)));
@@ -109,7 +109,7 @@ impl Sampler {
             && let Some((hash, key, value)) = self.sampled_rows.pop()
         {
             self.drawn_bytes -= key.len() + value.len();
-            self.bound = Some(hash);
+            self.hash_cutoff = Some(hash);
         }
     }
 
@@ -131,7 +131,7 @@ impl Sampler {
         let drawn = self.sampled_rows.len() as f64;
         for (column, (counts, bytes)) in table.columns.iter().zip(seen).filter(|_| drawn > 0.0) {
             let values: usize = counts.values().sum();
-            let distinct = distinct(counts.values().copied(), drawn / self.summary.rows as f64);
+            let distinct = estimate_ndistinct(counts.values().copied(), drawn / self.summary.rows as f64);
             let summary = ColumnSummary {
                 null_share: 1.0 - values as f64 / drawn,
                 distinct,

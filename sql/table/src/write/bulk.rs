@@ -31,26 +31,26 @@ const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
 /// Asks the stores to build their columnar cache for the rows loaded so far, while the bulk load continues. This speeds
 /// up the first scan of the table.
-struct BlockBuilder {
+struct ColumnarCacheWarmer {
     /// The key below which the stores have built, or are building, their columnar cache for the loaded rows.
     built_to: Bytes,
     /// The end key of the chunk of rows that the stores are currently ingesting, if any.
     loading_to: Option<Bytes>,
     /// A sample for estimating column widths: the number of rows sampled so far, and each column's total bytes in them.
-    sample: (u64, Vec<u64>),
-    building: Option<BoxFuture<'static, Result<(), kv::Error>>>,
+    width_sample: (u64, Vec<u64>),
+    pending_build: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
-impl BlockBuilder {
+impl ColumnarCacheWarmer {
     fn new(table: &Table) -> Self {
         let (built_to, sample) = (table.rows().start, (0, vec![0; table.columns.len()]));
-        BlockBuilder { built_to, loading_to: None, sample, building: None }
+        ColumnarCacheWarmer { built_to, loading_to: None, width_sample: sample, pending_build: None }
     }
 
-    fn see(&mut self, row: &[Datum]) {
-        if self.sample.0 < BLOCKS_FROM_ROWS {
-            self.sample.0 += 1;
-            self.sample.1.iter_mut().zip(row).for_each(|(bytes, datum)| *bytes += datum.heap_bytes() as u64);
+    fn sample_row(&mut self, row: &[Datum]) {
+        if self.width_sample.0 < BLOCKS_FROM_ROWS {
+            self.width_sample.0 += 1;
+            self.width_sample.1.iter_mut().zip(row).for_each(|(bytes, datum)| *bytes += datum.heap_bytes() as u64);
         }
     }
 
@@ -59,19 +59,19 @@ impl BlockBuilder {
     ///
     /// `last_key` is `None` if keys have arrived out of order. Nothing is built then, because later chunks would
     /// invalidate the cache.
-    async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
-        if let Some(building) = self.building.take()
+    async fn request_build(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
+        if let Some(building) = self.pending_build.take()
             && let Err(error) = building.await
         {
             tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
         }
-        let (rows, bytes) = &self.sample;
+        let (rows, bytes) = &self.width_sample;
         let loaded_to = std::mem::replace(&mut self.loading_to, last_key.map(prefix_end));
         let is_worth = last_key.is_some() && *rows >= BLOCKS_FROM_ROWS;
         let Some(end) = loaded_to.filter(|end| is_worth && *end > self.built_to) else { return };
         let narrow = table.visible().map(|(at, _)| at).filter(|at| bytes[*at] <= rows * u64::from(NARROW_BYTES));
         let range = KeyRange::new(std::mem::replace(&mut self.built_to, end.clone()), end);
-        self.building =
+        self.pending_build =
             Some(client.build_blocks_in_background(range, ScanSpec::encode(table, &Vec::from_iter(narrow))));
     }
 }
@@ -84,7 +84,7 @@ pub struct BulkWriter {
     rows: Loader,
     /// One bulk loader for each index of the table being loaded, in the order of the indexes.
     indexes: Vec<Loader>,
-    blocks: BlockBuilder,
+    cache_warmer: ColumnarCacheWarmer,
     xmin: Xmin,
     recorder: Option<LoadRecorder>,
 }
@@ -100,8 +100,8 @@ impl BulkWriter {
         let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let (rows, blocks) =
-            (loader(target.table.primary_key.is_some(), CHUNK_BYTES), BlockBuilder::new(&target.table));
-        BulkWriter { client, rows, indexes, blocks, target, xmin, recorder: None }
+            (loader(target.table.primary_key.is_some(), CHUNK_BYTES), ColumnarCacheWarmer::new(&target.table));
+        BulkWriter { client, rows, indexes, cache_warmer: blocks, target, xmin, recorder: None }
     }
 
     /// Makes the rows count as inserts of the session's transaction `txn` for logical decoding, if the table is
@@ -126,10 +126,10 @@ impl BulkWriter {
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
         let (key, value) = (self.target.codec.key(row)?, self.target.codec.stamped_value(row, self.xmin)?);
-        self.blocks.see(row);
+        self.cache_warmer.sample_row(row);
         if self.rows.push(&key, &value) {
             self.rows.advance().await?;
-            self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
+            self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
         }
         for (index, loader) in self.target.indexes.iter().zip(&mut self.indexes) {
             let entries =
@@ -138,7 +138,7 @@ impl BulkWriter {
                 if loader.push(&entry.key, &entry.value)
                     && let Err(error) = loader.advance().await
                 {
-                    return Err(primary_key_first(&mut self.rows, error).await);
+                    return Err(prefer_primary_key_error(&mut self.rows, error).await);
                 }
             }
         }
@@ -158,19 +158,19 @@ impl BulkWriter {
         }
         self.rows.finish().await?;
         for _earlier_rows_then_the_last in 0..2 {
-            self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
+            self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
         }
         for loader in &mut self.indexes {
             loader.finish().await?;
         }
-        self.blocks.advance(&self.client, &self.target.table, self.rows.last_key()).await;
+        self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
         Ok(())
     }
 }
 
 /// Chooses the error to report after loading a secondary index has failed with `of_index`. A duplicate index entry may
 /// be caused by a duplicate primary key, so in that case the primary key violation is reported instead.
-async fn primary_key_first(rows: &mut Loader, of_index: SqlError) -> SqlError {
+async fn prefer_primary_key_error(rows: &mut Loader, of_index: SqlError) -> SqlError {
     match of_index.sqlstate {
         SqlState::UNIQUE_VIOLATION => rows.finish().await.err().unwrap_or(of_index),
         _ => of_index,

@@ -21,7 +21,7 @@ use crate::expression::Evaluator;
 /// error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arbiters {
-    key: bool,
+    has_primary_key: bool,
     /// The ids of the unique secondary indexes on which conflicts are handled.
     indexes: Vec<u32>,
     /// The index ids of the exclusion constraints on which conflicts are handled.
@@ -72,7 +72,10 @@ impl Arbiters {
         let is_earlier = |id: &u32| deferrable.is_none_or(|first| *id < first);
         let ids = plain.map(|index| index.id).chain(on_expressions.map(|index| index.id));
         Arbiters {
-            key: table.primary_key.as_ref().is_some_and(|name| matches(name, &mut table.key.iter().copied())),
+            has_primary_key: table
+                .primary_key
+                .as_ref()
+                .is_some_and(|name| matches(name, &mut table.key.iter().copied())),
             indexes: ids.filter(is_earlier).collect(),
             exclusions: exclusions().map(|(index, _)| index.id).filter(is_earlier).collect(),
             has_deferrable: deferrable.is_some(),
@@ -87,7 +90,7 @@ impl Arbiters {
     /// Returns the unique keys on which a row can conflict. A row has none in a partial index that excludes it, or if
     /// it has a NULL and NULLs are distinct.
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
-        let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
+        let has_key = self.has_primary_key && !target.table.key.iter().any(|at| row[*at].is_null());
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
         let maintained = target.indexes.iter().filter(|index| !index.descriptor.only_pruned);
         for index in maintained.filter(|index| self.indexes.contains(&index.descriptor.id)) {
@@ -122,7 +125,7 @@ pub struct ConflictingRow {
 /// no row is locked too, which reserves it for the insert.
 #[derive(Default)]
 pub struct ConflictCache {
-    answers: BTreeMap<Bytes, LockedRow>,
+    locked_rows: BTreeMap<Bytes, LockedRow>,
     /// The transaction's number of write buffer flushes ([`Txn::spill_count`]) when the cache was filled. Another flush
     /// invalidates the cache, because the transaction's later writes can then no longer be found in the buffer.
     spills: u64,
@@ -143,10 +146,10 @@ impl ConflictSearch<'_> {
     /// Looks up and locks the ON CONFLICT keys of many rows in a few batched requests, and caches the results. Stops at
     /// the first key that another transaction has locked.
     pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
-        let mut cache = ConflictCache { answers: BTreeMap::new(), spills: self.txn.spill_count() };
-        let indirect = rows.iter().filter(|(target, keys)| !self.is_direct(target, keys));
+        let mut cache = ConflictCache { locked_rows: BTreeMap::new(), spills: self.txn.spill_count() };
+        let indirect = rows.iter().filter(|(target, keys)| !self.is_primary_key_upsert(target, keys));
         let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
-        let answers = self.txn.lock_rows(&probed, &self.request(RowLockMode::Probe, OnLocked::Skip)).await?;
+        let answers = self.txn.lock_rows(&probed, &self.lock_request(RowLockMode::Probe, OnLocked::Skip)).await?;
         let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
         let (mut lookups, mut entries) = (Vec::new(), Vec::new());
         for (target, keys) in rows {
@@ -161,7 +164,7 @@ impl ConflictSearch<'_> {
                     None => lookups.push((key.clone(), self.mode)),
                 },
                 Some(_) => break,
-                None => lookups.extend(keys.iter().map(|key| (key.clone(), self.reserving_mode()))),
+                None => lookups.extend(keys.iter().map(|key| (key.clone(), self.reservation_lock_mode()))),
             }
         }
         let locked = self.locking.lock_free_prefix(self.txn, &lookups, true).await?;
@@ -169,7 +172,7 @@ impl ConflictSearch<'_> {
             .into_iter()
             .zip(locked)
             .filter(|((_, mode), row)| *mode != RowLockMode::Probe || row.value.is_some());
-        cache.answers.extend(entries.into_iter().chain(answers.map(|((key, _), row)| (key, row))));
+        cache.locked_rows.extend(entries.into_iter().chain(answers.map(|((key, _), row)| (key, row))));
         Ok(cache)
     }
 
@@ -182,9 +185,9 @@ impl ConflictSearch<'_> {
         cache: &ConflictCache,
     ) -> SqlResult<Option<Option<ConflictingRow>>> {
         let is_valid = cache.spills == self.txn.spill_count();
-        let is_late = |row: &LockedRow| self.locking.check(self.txn, std::slice::from_ref(row)).is_err();
+        let is_late = |row: &LockedRow| self.locking.check_unchanged(self.txn, std::slice::from_ref(row)).is_err();
         let answer = |key: &Bytes| {
-            let row = cache.answers.get(key).filter(|row| is_valid && !is_late(row))?;
+            let row = cache.locked_rows.get(key).filter(|row| is_valid && !is_late(row))?;
             Some((
                 self.txn.own(key).unwrap_or_else(|| row.value.clone()),
                 self.txn.own_change(key).unwrap_or(row.own_change),
@@ -210,11 +213,11 @@ impl ConflictSearch<'_> {
     /// This may wait for other writers, so the caller must check that the returned row still has the key. At REPEATABLE
     /// READ and above, fails with 40001 if the row is newer than the snapshot.
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
-        let (txn, is_direct) = (self.txn, self.is_direct(target, keys));
+        let (txn, is_direct) = (self.txn, self.is_primary_key_upsert(target, keys));
         let mut vanished = None;
         loop {
             let probed = if is_direct { &[] } else { keys };
-            let probes = txn.lock_rows(probed, &self.request(RowLockMode::Probe, OnLocked::Wait)).await?;
+            let probes = txn.lock_rows(probed, &self.lock_request(RowLockMode::Probe, OnLocked::Wait)).await?;
             if let Some((found, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
                 let key = row_key(target, found, &probe.value.clone().unwrap_or_default())?;
                 let entry = Some((found, probe.commit_ts));
@@ -223,7 +226,7 @@ impl ConflictSearch<'_> {
                     false => self.lock_row(&key).await?,
                 };
                 if row.value.is_some() {
-                    return self.conflict(key, row).map(Some);
+                    return self.conflicting_row(key, row).map(Some);
                 }
                 if let Some(index) = target.index_of(found).filter(|_| vanished == entry) {
                     return Err(index.dangling());
@@ -232,7 +235,7 @@ impl ConflictSearch<'_> {
                 continue;
             }
             let place = txn.lock_place();
-            let lock = RowLock { absent: true, ..self.request(self.reserving_mode(), OnLocked::Wait) };
+            let lock = RowLock { absent: true, ..self.lock_request(self.reservation_lock_mode(), OnLocked::Wait) };
             let mut rows = txn.lock_rows(keys, &lock).await?;
             if rows.iter().all(|row| row.value.is_none()) {
                 if self.locking.isolation.keeps_snapshot() {
@@ -241,33 +244,34 @@ impl ConflictSearch<'_> {
                 return Ok(None);
             }
             if is_direct {
-                return self.conflict(keys[0].clone(), rows.swap_remove(0)).map(Some);
+                return self.conflicting_row(keys[0].clone(), rows.swap_remove(0)).map(Some);
             }
             txn.restore_locks(place).await;
         }
     }
 
     async fn lock_row(&self, key: &Bytes) -> SqlResult<LockedRow> {
-        let mut rows = self.txn.lock_rows(std::slice::from_ref(key), &self.request(self.mode, OnLocked::Wait)).await?;
+        let mut rows =
+            self.txn.lock_rows(std::slice::from_ref(key), &self.lock_request(self.mode, OnLocked::Wait)).await?;
         Ok(rows.pop().unwrap_or_default())
     }
 
-    fn conflict(&self, key: Bytes, row: LockedRow) -> SqlResult<ConflictingRow> {
-        self.locking.check(self.txn, std::slice::from_ref(&row))?;
+    fn conflicting_row(&self, key: Bytes, row: LockedRow) -> SqlResult<ConflictingRow> {
+        self.locking.check_unchanged(self.txn, std::slice::from_ref(&row))?;
         Ok(ConflictingRow { key, value: row.value.unwrap_or_default(), is_own: row.own_change != OwnChange::None })
     }
 
     /// Returns true for ON CONFLICT DO UPDATE with a row that can conflict only on its primary key. Locking that key is
     /// then enough, whether the row ends up inserted or updated.
-    fn is_direct(&self, target: &Target, keys: &[Bytes]) -> bool {
+    fn is_primary_key_upsert(&self, target: &Target, keys: &[Bytes]) -> bool {
         self.mode != RowLockMode::Probe && matches!(keys, [key] if target.index_of(key).is_none())
     }
 
-    fn reserving_mode(&self) -> RowLockMode {
+    fn reservation_lock_mode(&self) -> RowLockMode {
         self.mode.max(RowLockMode::NoKeyWrite)
     }
 
-    fn request(&self, mode: RowLockMode, on_locked: OnLocked) -> RowLock {
+    fn lock_request(&self, mode: RowLockMode, on_locked: OnLocked) -> RowLock {
         self.locking.request(mode, on_locked)
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct HistoryBudget {
 impl HistoryBudget {
     /// Returns whether the history of `key` has room for another write, and counts its value of `bytes` bytes. After
     /// one refusal, all later writes of that key are refused too.
-    pub(super) fn admit(&mut self, key: &[u8], bytes: usize) -> bool {
+    pub(super) fn try_charge(&mut self, key: &[u8], bytes: usize) -> bool {
         self.total_bytes += ENTRY_BYTES + bytes;
         if self.total_bytes <= UNCOUNTED_BYTES {
             return true;
@@ -46,7 +46,7 @@ mod tests {
             let (mut budget, mut sizes, mut is_full) = (HistoryBudget::default(), [0; 3], [false; 3]);
             for (key, bytes) in writes {
                 let at = usize::from(key);
-                if budget.admit(&[key], bytes) {
+                if budget.try_charge(&[key], bytes) {
                     prop_assert!(!is_full[at] && sizes[at] < UNCOUNTED_BYTES + ROW_BYTES);
                     sizes[at] += ENTRY_BYTES + bytes;
                 } else {

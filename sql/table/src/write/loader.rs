@@ -30,19 +30,19 @@ pub struct Loader {
     client: Client,
     target: Arc<Target>,
     space: SpillSpace,
-    distinct: bool,
+    rejects_duplicates: bool,
     chunk_bytes: usize,
     chunk: SortedRunBuilder,
     /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
-    runs: Option<Runs>,
+    spilled_runs: Option<Runs>,
     /// The running request that ingests a chunk of keys into the stores. Requests run one at a time, so that the stores
     /// can check each chunk for duplicates against all earlier chunks.
-    loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
+    pending_load: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
 /// Converts a KV error of a bulk load to an SQL error. A duplicate key becomes a unique violation (23505).
-fn refusal(target: &Target, error: kv::Error) -> SqlError {
+fn to_sql_error(target: &Target, error: kv::Error) -> SqlError {
     match error {
         kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
         other => other.into(),
@@ -54,7 +54,17 @@ impl Loader {
     /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
         let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
-        Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
+        Loader {
+            client,
+            target,
+            space,
+            rejects_duplicates: distinct,
+            chunk_bytes,
+            chunk,
+            last_key,
+            spilled_runs: None,
+            pending_load: None,
+        }
     }
 
     /// Returns the last key pushed, or `None` once a key has arrived out of order.
@@ -79,10 +89,10 @@ impl Loader {
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
-            return self.load(chunk).await;
+            return self.load_chunk(chunk).await;
         }
-        let run = chunk.sort().map_err(|error| refusal(&self.target, error))?;
-        let runs = match &mut self.runs {
+        let run = chunk.sort().map_err(|error| to_sql_error(&self.target, error))?;
+        let runs = match &mut self.spilled_runs {
             Some(runs) => runs,
             none => none.insert(Runs::new(&self.space)?),
         };
@@ -94,31 +104,31 @@ impl Loader {
 
     /// Loads the remaining keys, and waits for all loads. Fails as [`Loader::advance`] does.
     pub async fn finish(&mut self) -> SqlResult<()> {
-        if self.runs.is_some() {
+        if self.spilled_runs.is_some() {
             self.advance().await?;
             self.load_runs().await?;
         }
         let chunk = std::mem::take(&mut self.chunk);
-        self.load(chunk).await?;
-        self.load(SortedRunBuilder::default()).await
+        self.load_chunk(chunk).await?;
+        self.load_chunk(SortedRunBuilder::default()).await
     }
 
     async fn load_runs(&mut self) -> SqlResult<()> {
-        let Some(runs) = self.runs.take() else { return Ok(()) };
+        let Some(runs) = self.spilled_runs.take() else { return Ok(()) };
         let (mut merge, target) = (runs.merge(), Arc::clone(&self.target));
-        while let Some(chunk) = merge.next(self.chunk_bytes, |error| refusal(&target, error))? {
-            self.load(chunk).await?;
+        while let Some(chunk) = merge.next(self.chunk_bytes, |error| to_sql_error(&target, error))? {
+            self.load_chunk(chunk).await?;
         }
         Ok(())
     }
 
     /// Waits until the stores have ingested the previous chunk of keys, then starts ingesting `chunk` unless it is
     /// empty.
-    async fn load(&mut self, chunk: SortedRunBuilder) -> SqlResult<()> {
-        if let Some(loading) = self.loading.take() {
-            loading.await.map_err(|error| refusal(&self.target, error))?;
+    async fn load_chunk(&mut self, chunk: SortedRunBuilder) -> SqlResult<()> {
+        if let Some(loading) = self.pending_load.take() {
+            loading.await.map_err(|error| to_sql_error(&self.target, error))?;
         }
-        self.loading = (!chunk.is_empty()).then(|| self.client.load_in_background(chunk, self.distinct));
+        self.pending_load = (!chunk.is_empty()).then(|| self.client.load_in_background(chunk, self.rejects_duplicates));
         Ok(())
     }
 }
@@ -132,7 +142,7 @@ struct RunSegment {
 /// Sorted runs in one temporary file.
 struct Runs {
     file: SpillFile,
-    pieces: Vec<RunSegment>,
+    segments: Vec<RunSegment>,
     /// The memory, in bytes, that merging these runs may need besides its output. The merge holds at most one piece of
     /// each run, so this is the sum of each run's largest piece.
     merge_bytes: usize,
@@ -140,48 +150,48 @@ struct Runs {
 
 impl Runs {
     fn new(space: &SpillSpace) -> SqlResult<Runs> {
-        Ok(Runs { file: space.file()?, pieces: Vec::new(), merge_bytes: 0 })
+        Ok(Runs { file: space.file()?, segments: Vec::new(), merge_bytes: 0 })
     }
 
     fn add(&mut self, mut run: SortedRun, piece_bytes: usize) -> SqlResult<()> {
         let mut largest = 0;
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
             let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
-            self.pieces.push(RunSegment { first_key, extent: self.file.append(piece.bytes())? });
+            self.segments.push(RunSegment { first_key, extent: self.file.append(piece.bytes())? });
             (largest, run) = (largest.max(piece.bytes().len()), rest);
         }
         self.merge_bytes += largest;
         Ok(())
     }
 
-    fn merge(mut self) -> Merge {
-        self.pieces.sort_unstable_by(|a, b| b.first_key.cmp(&a.first_key));
-        Merge { file: self.file, unread: self.pieces, held: SortedRunBuilder::default() }
+    fn merge(mut self) -> RunMerger {
+        self.segments.sort_unstable_by(|a, b| b.first_key.cmp(&a.first_key));
+        RunMerger { file: self.file, unread_segments: self.segments, buffered_rows: SortedRunBuilder::default() }
     }
 }
 
 /// The state of an external merge sort's last phase, which yields the rows of all sorted runs in key order.
-struct Merge {
+struct RunMerger {
     file: SpillFile,
     /// The pieces of the sorted runs that the merge has not read yet. The one with the smallest first key is last.
-    unread: Vec<RunSegment>,
+    unread_segments: Vec<RunSegment>,
     /// Rows that the merge has read but cannot output yet, because the unread part of some sorted run may have smaller
     /// keys.
-    held: SortedRunBuilder,
+    buffered_rows: SortedRunBuilder,
 }
 
-impl Merge {
+impl RunMerger {
     /// Returns the next chunk of merged rows, which may be empty, or `None` when all runs are consumed.
     fn next(
         &mut self,
         chunk_bytes: usize,
         refusal: impl Fn(kv::Error) -> SqlError,
     ) -> SqlResult<Option<SortedRunBuilder>> {
-        if self.unread.is_empty() {
+        if self.unread_segments.is_empty() {
             return Ok(None);
         }
-        let mut rows = std::mem::take(&mut self.held);
-        while let Some(piece) = self.unread.pop() {
+        let mut rows = std::mem::take(&mut self.buffered_rows);
+        while let Some(piece) = self.unread_segments.pop() {
             let mut packed = Vec::new();
             self.file.read(piece.extent, &mut packed)?;
             SortedRun::parse(packed.into())
@@ -194,8 +204,8 @@ impl Merge {
         }
         let mut chunk = SortedRunBuilder::default();
         for (key, value) in rows.sort().map_err(refusal)?.rows() {
-            let is_held = self.unread.last().is_some_and(|next| *key >= *next.first_key);
-            if is_held { &mut self.held } else { &mut chunk }.push(key, value);
+            let is_held = self.unread_segments.last().is_some_and(|next| *key >= *next.first_key);
+            if is_held { &mut self.buffered_rows } else { &mut chunk }.push(key, value);
         }
         Ok(Some(chunk))
     }
@@ -221,7 +231,7 @@ mod tests {
         }
         let (most_held, mut merge, mut keys) = (file.merge_bytes, file.merge(), Vec::new());
         while let Some(chunk) = merge.next(chunk_bytes, SqlError::from)? {
-            assert!(merge.held.bytes() <= most_held);
+            assert!(merge.buffered_rows.bytes() <= most_held);
             keys.extend(chunk.sort()?.rows().map(|(_, value)| u16::from_le_bytes(value.try_into().unwrap())));
         }
         Ok(keys)

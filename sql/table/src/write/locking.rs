@@ -224,7 +224,7 @@ impl RowLocking {
     pub async fn lock(&self, txn: &Txn, keys: &[Bytes], mode: RowLockMode, absent: bool) -> SqlResult<Vec<LockedRow>> {
         let lock = RowLock { absent, ..self.request(mode, OnLocked::Wait) };
         let rows = txn.lock_rows(keys, &lock).await?;
-        self.check(txn, &rows)?;
+        self.check_unchanged(txn, &rows)?;
         Ok(rows)
     }
 
@@ -264,7 +264,7 @@ impl RowLocking {
             txn.track_reads(keys)?;
             Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
         }
-        self.check(txn, &rows)?;
+        self.check_unchanged(txn, &rows)?;
         Ok(rows)
     }
 
@@ -273,7 +273,7 @@ impl RowLocking {
     }
 
     /// At REPEATABLE READ and above, fails with 40001 if one of these rows has changed since the snapshot.
-    pub(crate) fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
+    pub(crate) fn check_unchanged(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
         match rows.iter().any(|row| self.is_changed(txn, row)) {
             true => Err(concurrent_change()),
             false => Ok(()),
@@ -314,7 +314,7 @@ pub fn concurrent_change() -> SqlError {
 
 /// Returns the serialization failure (40001) for a duplicate key that the transaction had earlier read as absent; see
 /// [`check_duplicate`].
-pub(crate) fn read_as_absent() -> SqlError {
+pub(crate) fn absent_read_conflict_error() -> SqlError {
     SqlError::serialization("Another transaction inserted a key that this one has read as absent.")
 }
 
@@ -322,7 +322,7 @@ pub(crate) fn read_as_absent() -> SqlError {
 /// there (PostgreSQL manual, 13.2.3).
 pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
     match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
-        true => Err(read_as_absent()),
+        true => Err(absent_read_conflict_error()),
         false => Ok(()),
     }
 }

@@ -49,7 +49,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RowState {
+enum VisitState {
     Unvisited,
     /// The row waits for rows that hold its new keys.
     Waiting,
@@ -63,25 +63,25 @@ enum RowState {
 pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
     let freed = updates.iter().enumerate().flat_map(|(at, update)| update.freed.iter().map(move |key| (&key[..], at)));
     let mut holders = BTreeMap::from_iter(freed);
-    let (mut states, mut steps) = (vec![RowState::Unvisited; updates.len()], Vec::with_capacity(updates.len()));
+    let (mut states, mut steps) = (vec![VisitState::Unvisited; updates.len()], Vec::with_capacity(updates.len()));
     let mut stack = Vec::from_iter((0..updates.len()).rev());
     while let Some(at) = stack.pop() {
         match states[at] {
-            RowState::Done => continue,
-            RowState::Unvisited => states[at] = RowState::Waiting,
-            RowState::Waiting | RowState::Deleted => {}
+            VisitState::Done => continue,
+            VisitState::Unvisited => states[at] = VisitState::Waiting,
+            VisitState::Waiting | VisitState::Deleted => {}
         }
         let (row, state, step) = match blocking_row(at, updates, &holders)? {
-            Some(holder) if states[holder] == RowState::Waiting => {
+            Some(holder) if states[holder] == VisitState::Waiting => {
                 stack.push(at);
-                (holder, RowState::Deleted, Step::Delete(holder))
+                (holder, VisitState::Deleted, Step::Delete(holder))
             }
             Some(holder) => {
                 stack.extend([at, holder]);
                 continue;
             }
-            None if states[at] == RowState::Deleted => (at, RowState::Done, Step::Insert(at)),
-            None => (at, RowState::Done, Step::Update(at)),
+            None if states[at] == VisitState::Deleted => (at, VisitState::Done, Step::Insert(at)),
+            None => (at, VisitState::Done, Step::Update(at)),
         };
         states[row] = state;
         steps.push(step);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
-use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
+use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_key_error};
 
 /// The number of written index entries after which the transaction must get a chance to flush its write buffer to the
 /// stores. Counting rows is not enough, because an inverted index can have thousands of entries for one row.
@@ -15,16 +15,16 @@ const MAX_ENTRIES: usize = 200_000;
 #[derive(Default)]
 pub struct PendingKeys {
     /// New unique keys that must not exist in the stores, in write order, each with the key of its row.
-    new: Vec<(Bytes, Bytes)>,
+    new_keys: Vec<(Bytes, Bytes)>,
     /// The keys of written index entries that only have to be locked, without a check for duplicates.
-    locks: Vec<Bytes>,
+    lock_only_keys: Vec<Bytes>,
     /// Whether the pending unique keys will be checked by reading them ([`ConflictCheck::Read`]), not by locking them.
     is_read: bool,
     /// A view of the transaction from before it wrote the keys in `new`. Reading such a key through it reveals a
     /// duplicate. Used only with `ConflictCheck::Read`.
-    before: Option<Txn>,
+    txn_before_writes: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
-    pub(super) entries: usize,
+    pub(super) entry_count: usize,
 }
 
 impl PendingKeys {
@@ -36,53 +36,56 @@ impl PendingKeys {
 
     /// Whether no key is waiting to be verified.
     pub fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.locks.is_empty()
+        self.new_keys.is_empty() && self.lock_only_keys.is_empty()
     }
 
     /// Returns true if so many index entries were written that the caller must check the pending keys now, and let the
     /// transaction flush its write buffer.
     pub fn is_full(&self) -> bool {
-        self.entries >= MAX_ENTRIES
+        self.entry_count >= MAX_ENTRIES
     }
 
     /// Appends the pending keys of a later statement, so that they are all checked together. Both lists must be meant
     /// for [`ConflictCheck::Locked`].
     pub fn append(&mut self, later: PendingKeys) {
-        self.new.extend(later.new);
-        self.locks.extend(later.locks);
-        self.entries += later.entries;
+        self.new_keys.extend(later.new_keys);
+        self.lock_only_keys.extend(later.lock_only_keys);
+        self.entry_count += later.entry_count;
     }
 
     /// Queues a unique key for the duplicate check. Call it just before writing the key. A key that is already in the
     /// transaction's write buffer is not queued, because the buffer tells whether it exists.
     pub(super) fn add_new(&mut self, txn: &Txn, key: &Bytes, row_key: &Bytes) {
-        if self.is_read && self.before.is_none() {
-            self.before = Some(txn.as_statement());
+        if self.is_read && self.txn_before_writes.is_none() {
+            self.txn_before_writes = Some(txn.as_statement());
         }
         if txn.own(key).is_none() {
-            self.new.push((key.clone(), row_key.clone()));
+            self.new_keys.push((key.clone(), row_key.clone()));
         }
     }
 
     pub(super) fn add_lock(&mut self, key: &Bytes) {
-        self.locks.push(key.clone());
+        self.lock_only_keys.push(key.clone());
     }
 
     /// Locks or reads the pending keys, and clears the list. Fails with 23505 for the first new key that already
     /// exists, and with 40001 as [`check_duplicate`] does.
     pub async fn verify(&mut self, target: &Target, txn: &Txn, conflict_check: ConflictCheck<'_>) -> SqlResult<()> {
-        self.entries = 0;
+        self.entry_count = 0;
         if self.is_empty() {
             return Ok(());
         }
-        let PendingKeys { new, locks, before, .. } = std::mem::replace(self, PendingKeys::new(self.is_read));
+        let PendingKeys { new_keys: new, lock_only_keys: locks, txn_before_writes: before, .. } =
+            std::mem::replace(self, PendingKeys::new(self.is_read));
         let keys = || Vec::from_iter(new.iter().map(|(key, _)| key.clone()));
         let duplicate = match (conflict_check, before) {
             (ConflictCheck::AtCommit, _) | (ConflictCheck::Read, None) => None,
             (ConflictCheck::Read, Some(before)) => {
                 Box::pin(before.get_many(&keys())).await?.iter().position(Option::is_some)
             }
-            (ConflictCheck::Locked(locking), _) => Box::pin(lock(target, txn, locking, keys(), locks)).await?,
+            (ConflictCheck::Locked(locking), _) => {
+                Box::pin(lock_and_find_duplicate(target, txn, locking, keys(), locks)).await?
+            }
         };
         duplicate.map_or(Ok(()), |at| Err(duplicate_error(target, txn, &new[at])))
     }
@@ -90,7 +93,7 @@ impl PendingKeys {
 
 /// Locks the new unique `keys`, and returns the position of the first one that already exists. Rows committed after the
 /// transaction's snapshot count too. The keys in `others` are only locked.
-async fn lock(
+async fn lock_and_find_duplicate(
     target: &Target,
     txn: &Txn,
     locking: &RowLocking,
@@ -117,7 +120,7 @@ async fn lock(
 
 fn duplicate_error(target: &Target, txn: &Txn, (key, row_key): &(Bytes, Bytes)) -> SqlError {
     match txn.own(row_key).flatten().and_then(|value| target.codec.decode(row_key, &value).ok()) {
-        Some(row) => duplicate_of(target, key, &row),
+        Some(row) => duplicate_key_error(target, key, &row),
         None => target.duplicate_key(key),
     }
 }

@@ -61,7 +61,7 @@ pub struct NotedCatalog(Option<(Arc<CatalogSnapshot>, Arc<BTreeSet<u32>>)>);
 pub struct ChangeRecorder {
     state: Arc<Mutex<State>>,
     /// The session's KV transaction, if the recorder is attached to one that fills new storage ids.
-    owner: Option<Txn>,
+    session_txn: Option<Txn>,
 }
 
 #[derive(Default)]
@@ -69,24 +69,24 @@ struct State {
     database: u32,
     /// The transaction's current catalog, and the ids of the definitions that a decoder needs of it.
     catalog: Arc<CatalogSnapshot>,
-    changed: Vec<u32>,
+    changed_definitions: Vec<u32>,
     noted_catalog: NotedCatalog,
     /// Whether `noted` is up to date with `catalog`.
     is_noted: bool,
     /// The committed catalog at the transaction's first write; empty if the database had no publication then.
-    initial: Arc<CatalogSnapshot>,
-    /// The results of [`State::place_of`], by table id.
-    places: BTreeMap<u32, Option<RecordPlace>>,
+    initial_catalog: Arc<CatalogSnapshot>,
+    /// The results of [`State::destination_of`], by table id.
+    destinations: BTreeMap<u32, Option<ChangeDestination>>,
     /// The ids of the tables whose changes are not recorded, even if they are published.
-    excluded: BTreeSet<u32>,
-    histories: HistoryBudget,
+    excluded_tables: BTreeSet<u32>,
+    history_budget: HistoryBudget,
     next_sequence: u64,
     note_count: u64,
 }
 
 /// Where the changes of a table are recorded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RecordPlace {
+enum ChangeDestination {
     History,
     Note,
 }
@@ -95,7 +95,7 @@ enum RecordPlace {
 pub struct RowUpdate {
     pub(super) table: u32,
     pub(super) old_key: Bytes,
-    pub(super) old: Bytes,
+    pub(super) old_value: Bytes,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) keys: KeyChanges,
@@ -111,14 +111,14 @@ impl ChangeRecorder {
     pub fn attach(txn: &Txn, database: u32) {
         if Self::of(txn).is_none() {
             let state = State { database, next_sequence: FIRST_SEQUENCE, ..State::default() };
-            txn.attach(ChangeRecorder { state: Arc::new(Mutex::new(state)), owner: None });
+            txn.attach(ChangeRecorder { state: Arc::new(Mutex::new(state)), session_txn: None });
         }
     }
 
     /// Shares the recorder of the session's transaction `owner`, if any, with `filling`, which writes new storage ids.
     pub fn share(owner: &Txn, filling: &Txn) {
         if let Some(recorder) = Self::of(owner) {
-            filling.attach(ChangeRecorder { state: Arc::clone(&recorder.state), owner: Some(owner.clone()) });
+            filling.attach(ChangeRecorder { state: Arc::clone(&recorder.state), session_txn: Some(owner.clone()) });
         }
     }
 
@@ -131,20 +131,23 @@ impl ChangeRecorder {
         changes: Option<&CatalogChanges>,
     ) {
         let mut state = self.state.lock();
-        if !Arc::ptr_eq(&state.initial, committed) && state.next_sequence == FIRST_SEQUENCE && txn.write_count() == 0 {
-            (state.initial, state.places) = (Arc::clone(committed), BTreeMap::new());
+        if !Arc::ptr_eq(&state.initial_catalog, committed)
+            && state.next_sequence == FIRST_SEQUENCE
+            && txn.write_count() == 0
+        {
+            (state.initial_catalog, state.destinations) = (Arc::clone(committed), BTreeMap::new());
         } else if Arc::ptr_eq(&state.catalog, catalog) {
             return;
         }
         let mut changed = changes.map(changed_ids).unwrap_or_default();
-        if !Arc::ptr_eq(&state.initial, catalog) {
-            changed.extend(state.initial.publication_changes(catalog));
+        if !Arc::ptr_eq(&state.initial_catalog, catalog) {
+            changed.extend(state.initial_catalog.publication_changes(catalog));
             // The commit may note the initial row filter of a table, which ALTER TABLE has rewritten or dropped by now.
-            let members = state.initial.of_kind(ObjectKind::PublishedTable);
+            let members = state.initial_catalog.of_kind(ObjectKind::PublishedTable);
             changed.extend(members.filter(|member| catalog.object(member.id) != Some(member)).map(|member| member.id));
         }
-        (state.catalog, state.changed, state.is_noted) = (Arc::clone(catalog), changed, false);
-        state.places.retain(|_, place| *place == Some(RecordPlace::History));
+        (state.catalog, state.changed_definitions, state.is_noted) = (Arc::clone(catalog), changed, false);
+        state.destinations.retain(|_, place| *place == Some(ChangeDestination::History));
     }
 
     /// Notes the publications as they were at the first write of `txn`, where the newest catalog `committed` has others.
@@ -152,20 +155,20 @@ impl ChangeRecorder {
     /// publications list schemas by name.
     pub fn finish(&self, txn: &Txn, committed: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let mut state = self.state.lock();
-        if Arc::ptr_eq(&state.initial, committed) || state.next_sequence == FIRST_SEQUENCE {
+        if Arc::ptr_eq(&state.initial_catalog, committed) || state.next_sequence == FIRST_SEQUENCE {
             return Ok(());
         }
-        let initial = Arc::clone(&state.initial);
+        let initial = Arc::clone(&state.initial_catalog);
         let changes = initial.publication_changes(committed);
         let is_moved =
             |id: &u32| initial.by_id(*id).zip(committed.by_id(*id)).is_some_and(|(a, b)| a.schema != b.schema);
-        if !changes.is_empty() && state.places.iter().any(|(id, place)| place.is_some() && is_moved(id)) {
+        if !changes.is_empty() && state.destinations.iter().any(|(id, place)| place.is_some() && is_moved(id)) {
             return Err(SqlError::serialization("A publication and the schema of a published table have changed."));
         }
         for note in definition_notes(&initial, &changes) {
             state.write_note(txn, BEFORE_ALL, note)?;
         }
-        let with_histories = state.places.iter().filter(|(_, place)| **place == Some(RecordPlace::History));
+        let with_histories = state.destinations.iter().filter(|(_, place)| **place == Some(ChangeDestination::History));
         let tables = with_histories.filter_map(|(id, _)| committed.by_id(*id));
         let unpublished =
             Vec::from_iter(tables.filter(|table| !committed.publishes(table.id)).map(|table| table.storage_id));
@@ -185,34 +188,34 @@ impl ChangeRecorder {
 
     /// Stops recording the changes of the table with this id.
     pub fn exclude(&self, table: u32) {
-        self.state.lock().excluded.insert(table);
+        self.state.lock().excluded_tables.insert(table);
     }
 
     /// Undoes [`Self::exclude`]. Returns whether the table was excluded.
     pub fn include(&self, table: u32) -> bool {
-        self.state.lock().excluded.remove(&table)
+        self.state.lock().excluded_tables.remove(&table)
     }
 
     /// Adds a note as the transaction's next change. `txn` is the transaction that has this recorder.
     pub fn note(&self, txn: &Txn, note: Note) -> SqlResult<()> {
         let sequence = self.next_sequence(txn)?;
-        self.note_at(txn, sequence, note)
+        self.add_note(txn, sequence, note)
     }
 
     /// Notes definitions that apply from the transaction's start, also to the changes that are recorded already.
     pub fn note_from_start(&self, txn: &Txn, definitions: Definitions) -> SqlResult<()> {
-        self.note_at(txn, BEFORE_ALL, Note::Definitions(definitions))
+        self.add_note(txn, BEFORE_ALL, Note::Definitions(definitions))
     }
 
-    fn note_at(&self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
-        self.state.lock().write_note(self.owner.as_ref().unwrap_or(txn), sequence, note)
+    fn add_note(&self, txn: &Txn, sequence: u64, note: Note) -> SqlResult<()> {
+        self.state.lock().write_note(self.session_txn.as_ref().unwrap_or(txn), sequence, note)
     }
 
     /// Returns the number of the next change, after noting the definitions that have changed since the last one.
     fn next_sequence(&self, txn: &Txn) -> SqlResult<u64> {
         let mut state = self.state.lock();
         if !state.is_noted {
-            state.note_definitions(self.owner.as_ref().unwrap_or(txn))?;
+            state.note_definitions(self.session_txn.as_ref().unwrap_or(txn))?;
         }
         Ok(state.take_sequence())
     }
@@ -223,37 +226,43 @@ impl ChangeRecorder {
 pub(super) struct TableRecorder<'a> {
     recorder: &'a ChangeRecorder,
     txn: &'a Txn,
-    place: RecordPlace,
+    destination: ChangeDestination,
 }
 
 impl<'a> TableRecorder<'a> {
     /// Returns `None` unless `txn` records the changes of the table with this id.
     pub(super) fn new(txn: &'a Txn, table: u32) -> Option<Self> {
         let recorder = ChangeRecorder::of(txn)?;
-        let place = recorder.state.lock().place_of(table)?;
-        Some(TableRecorder { recorder, txn, place: if recorder.owner.is_some() { RecordPlace::Note } else { place } })
+        let place = recorder.state.lock().destination_of(table)?;
+        Some(TableRecorder {
+            recorder,
+            txn,
+            destination: if recorder.session_txn.is_some() { ChangeDestination::Note } else { place },
+        })
     }
 
     /// Records the insert or delete of a row that has just been written.
     pub(super) fn record(self, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) -> SqlResult<()> {
-        self.store(RowWrite { sequence: self.recorder.next_sequence(self.txn)?, key, old, new })
+        self.store_write(RowWrite { sequence: self.recorder.next_sequence(self.txn)?, key, old, new })
     }
 
     fn record_update(self, update: &RowUpdate) -> SqlResult<()> {
         let sequence = self.recorder.next_sequence(self.txn)?;
-        let (mut old, new) = (Some(update.old.clone()), Some(update.value.clone()));
+        let (mut old, new) = (Some(update.old_value.clone()), Some(update.value.clone()));
         if update.key != update.old_key {
-            self.store(RowWrite { sequence, key: update.old_key.clone(), old: old.take(), new: None })?;
+            self.store_write(RowWrite { sequence, key: update.old_key.clone(), old: old.take(), new: None })?;
         }
-        self.store(RowWrite { sequence, key: update.key.clone(), old, new })
+        self.store_write(RowWrite { sequence, key: update.key.clone(), old, new })
     }
 
-    fn store(self, write: RowWrite) -> SqlResult<()> {
+    fn store_write(self, write: RowWrite) -> SqlResult<()> {
         let bytes = write.new.as_ref().map_or(0, Bytes::len);
-        if self.place == RecordPlace::History && self.recorder.state.lock().histories.admit(&write.key, bytes) {
+        if self.destination == ChangeDestination::History
+            && self.recorder.state.lock().history_budget.try_charge(&write.key, bytes)
+        {
             return Ok(self.txn.record_write(write.key, write.sequence, write.new)?);
         }
-        self.recorder.note_at(self.txn, write.sequence, Note::Rows(vec![write]))
+        self.recorder.add_note(self.txn, write.sequence, Note::Rows(vec![write]))
     }
 }
 
@@ -286,12 +295,12 @@ impl State {
     ///
     /// A history has no old values, so it must begin with the row's first write. That is certain only for a table that
     /// was published from the start.
-    fn place_of(&mut self, table: u32) -> Option<RecordPlace> {
-        let place = *self.places.entry(table).or_insert_with(|| match self.initial.publishes(table) {
-            true => Some(RecordPlace::History),
-            false => self.catalog.publishes(table).then_some(RecordPlace::Note),
+    fn destination_of(&mut self, table: u32) -> Option<ChangeDestination> {
+        let place = *self.destinations.entry(table).or_insert_with(|| match self.initial_catalog.publishes(table) {
+            true => Some(ChangeDestination::History),
+            false => self.catalog.publishes(table).then_some(ChangeDestination::Note),
         });
-        place.filter(|_| !self.excluded.contains(&table))
+        place.filter(|_| !self.excluded_tables.contains(&table))
     }
 
     fn take_sequence(&mut self) -> u64 {
@@ -307,14 +316,14 @@ impl State {
     /// Notes the definitions in which the transaction's catalog differs from the noted one.
     fn note_definitions(&mut self, txn: &Txn) -> SqlResult<()> {
         self.is_noted = true;
-        if self.changed.is_empty() && self.noted_catalog.0.is_none() {
+        if self.changed_definitions.is_empty() && self.noted_catalog.0.is_none() {
             return Ok(());
         }
         let (catalog, (before, noted)) = (Arc::clone(&self.catalog), self.noted_catalog.0.clone().unwrap_or_default());
         let entry = |catalog: &CatalogSnapshot, id: u32| {
             (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
         };
-        let ids = BTreeSet::from_iter(noted.iter().chain(&self.changed).copied());
+        let ids = BTreeSet::from_iter(noted.iter().chain(&self.changed_definitions).copied());
         let is_stale = |id: &u32| !noted.contains(id) || entry(&before, *id) != entry(&catalog, *id);
         for note in definition_notes(&catalog, &Vec::from_iter(ids.iter().copied().filter(is_stale))) {
             let sequence = self.take_sequence();
@@ -339,7 +348,7 @@ pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
         let Some(table) = TableRecorder::new(txn, update.table) else { continue };
         match step {
             Step::Update(_) => table.record_update(update)?,
-            Step::Delete(_) => table.record(update.old_key.clone(), Some(update.old.clone()), None)?,
+            Step::Delete(_) => table.record(update.old_key.clone(), Some(update.old_value.clone()), None)?,
             Step::Insert(_) => table.record(update.key.clone(), None, Some(update.value.clone()))?,
         }
     }
@@ -348,7 +357,7 @@ pub fn record_updates(updates: &[(&Txn, RowUpdate)]) -> SqlResult<()> {
 
 /// Like [`Txn::make_room`]. Also makes room in the transaction that has the notes of the rows written through `txn`.
 pub async fn make_room(txn: &Txn) -> Result<(), kv::Error> {
-    if let Some(owner) = ChangeRecorder::of(txn).and_then(|recorder| recorder.owner.as_ref()) {
+    if let Some(owner) = ChangeRecorder::of(txn).and_then(|recorder| recorder.session_txn.as_ref()) {
         Box::pin(owner.make_room()).await?;
     }
     txn.make_room().await
@@ -383,7 +392,7 @@ impl LoadRecorder {
         self.bytes = 0;
         if let (Some(recorder), Some(sequence)) = (ChangeRecorder::of(&self.txn), rows.first().map(|row| row.sequence))
         {
-            recorder.note_at(&self.txn, sequence, Note::Rows(rows))?;
+            recorder.add_note(&self.txn, sequence, Note::Rows(rows))?;
         }
         Ok(self.txn.make_room().await?)
     }

@@ -12,18 +12,18 @@ const ROW_ID_BLOCK: u32 = 10_000;
 /// Hands out hidden row ids, unique in the cluster.
 pub struct RowIds {
     pd: Arc<dyn kv::Pd>,
-    block: Mutex<Range<i64>>,
+    reserved_ids: Mutex<Range<i64>>,
     refill: tokio::sync::Mutex<()>,
 }
 
 impl RowIds {
     /// Creates an allocator that takes its ids from PD.
     pub fn new(pd: Arc<dyn kv::Pd>) -> Self {
-        RowIds { pd, block: Mutex::new(0..0), refill: tokio::sync::Mutex::new(()) }
+        RowIds { pd, reserved_ids: Mutex::new(0..0), refill: tokio::sync::Mutex::new(()) }
     }
     /// Returns the next row id from the range that this node has reserved, or `None` if the range is used up.
     pub fn take(&self) -> Option<i64> {
-        self.block.lock().next()
+        self.reserved_ids.lock().next()
     }
     /// Returns the next hidden row id. Reserves a new range of ids from PD if the current one is used up.
     pub async fn next(&self) -> SqlResult<i64> {
@@ -36,7 +36,7 @@ impl RowIds {
                 return Ok(id);
             }
             let first = self.pd.alloc_ids(ROW_ID_BLOCK).await? as i64;
-            *self.block.lock() = first..first + i64::from(ROW_ID_BLOCK);
+            *self.reserved_ids.lock() = first..first + i64::from(ROW_ID_BLOCK);
         }
     }
 }

@@ -55,7 +55,7 @@ pub struct NewVersion {
     /// The new index entries, each with the position of its index in [`Target::indexes`].
     entries: Vec<(usize, Entry)>,
     /// The unique keys that the row had before the update and no longer has.
-    freed: Vec<Bytes>,
+    freed_keys: Vec<Bytes>,
     /// The update as logical decoding needs it, if the table is published.
     update: Option<Box<RowUpdate>>,
 }
@@ -88,7 +88,7 @@ impl<'a> RowWriter<'a> {
     /// unused, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
-        let (key, value) = (target.codec.key(row)?, self.value(row)?);
+        let (key, value) = (target.codec.key(row)?, self.encode_value(row)?);
         // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
@@ -130,14 +130,14 @@ impl<'a> RowWriter<'a> {
     /// this for all rows before calling `finish_update` for any, so that rows can take over each other's keys.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
-        let (key, value) = (target.codec.key(row)?, self.value(row)?);
+        let (key, value) = (target.codec.key(row)?, self.encode_value(row)?);
         let mut new =
-            NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed: Vec::new(), update: None };
+            NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed_keys: Vec::new(), update: None };
         if target.is_recorded(self.txn) {
             new.update = Some(Box::new(RowUpdate {
                 table: target.table.id,
                 old_key: old_key.clone(),
-                old: target.codec.value(old)?,
+                old_value: target.codec.value(old)?,
                 key: key.clone(),
                 value: value.clone(),
                 keys: self.exclusion_changes(change)?,
@@ -147,7 +147,7 @@ impl<'a> RowWriter<'a> {
             self.txn.put(key, value)?;
         } else {
             self.txn.delete_moved(old_key.clone(), Some(key))?;
-            new.freed.push(old_key.clone());
+            new.freed_keys.push(old_key.clone());
             new.value = Some(value);
         }
         for (at, index) in target.indexes.iter().enumerate() {
@@ -167,7 +167,7 @@ impl<'a> RowWriter<'a> {
                 continue;
             }
             for entry in old_entries.into_values() {
-                new.freed.extend(entry.unique.then(|| entry.key.clone()));
+                new.freed_keys.extend(entry.unique.then(|| entry.key.clone()));
                 self.delete_entry(index, entry)?;
             }
         }
@@ -180,7 +180,7 @@ impl<'a> RowWriter<'a> {
     /// [`record_updates`](super::recorder::record_updates).
     pub fn finish_update(&mut self, mut new: NewVersion, row: &[Datum]) -> SqlResult<Option<RowUpdate>> {
         let update = new.update.take().map(|mut update| {
-            update.keys.freed.append(&mut new.freed);
+            update.keys.freed.append(&mut new.freed_keys);
             update.keys.taken.extend(new.unique_keys().cloned());
             *update
         });
@@ -215,19 +215,19 @@ impl<'a> RowWriter<'a> {
         Ok(keys)
     }
 
-    fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
+    fn encode_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         self.target.codec.stamped_value(row, crate::codec::Xmin::of_writer(self.txn))
     }
 
     fn put_unique(&self, key: &Bytes, value: Bytes, row: &[Datum]) -> SqlResult<()> {
         match self.txn.insert(key.clone(), value) {
-            Err(kv::Error::AlreadyExists { .. }) => Err(duplicate_of(self.target, key, row)),
+            Err(kv::Error::AlreadyExists { .. }) => Err(duplicate_key_error(self.target, key, row)),
             other => Ok(other?),
         }
     }
 
     fn put_entry(&mut self, index: &IndexCodec, entry: Entry, row: &[Datum]) -> SqlResult<()> {
-        self.pending.entries += 1;
+        self.pending.entry_count += 1;
         if entry.unique {
             return self.put_unique(&entry.key, entry.value, row);
         }
@@ -239,7 +239,7 @@ impl<'a> RowWriter<'a> {
     }
 
     fn delete_entry(&mut self, index: &IndexCodec, entry: Entry) -> SqlResult<()> {
-        self.pending.entries += 1;
+        self.pending.entry_count += 1;
         if index.descriptor.public && !entry.unique {
             return Ok(self.txn.delete_covered(entry.key)?);
         }
@@ -250,7 +250,7 @@ impl<'a> RowWriter<'a> {
 
 /// Returns the unique violation (23505) for one of a row's unique keys. The message shows the values as the row has
 /// them, not as they are normalised in the key.
-pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlError {
+pub(super) fn duplicate_key_error(target: &Target, key: &Bytes, row: &[Datum]) -> SqlError {
     target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
 }
 
@@ -267,7 +267,8 @@ pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usi
         Done,
     }
     let referenced = updates.iter().enumerate().filter(|(_, (target, _))| !target.table.family.referrers.is_empty());
-    let holders = BTreeMap::from_iter(referenced.flat_map(|(at, (_, new))| new.freed.iter().map(move |key| (key, at))));
+    let holders =
+        BTreeMap::from_iter(referenced.flat_map(|(at, (_, new))| new.freed_keys.iter().map(move |key| (key, at))));
     let (mut visits, mut order) = (vec![Visit::New; updates.len()], Vec::with_capacity(updates.len()));
     let mut stack = Vec::from_iter((0..updates.len()).rev());
     while let Some(at) = stack.pop() {

@@ -39,7 +39,7 @@ pub struct Target {
     /// The table's CHECK constraints.
     pub checks: Vec<Check>,
     /// The partition constraint, if the table is a partition.
-    partition: Option<Check>,
+    partition_check: Option<Check>,
     /// Whether the rows are existing rows that a table rewrite copies. Errors are then worded as for ALTER TABLE.
     is_rewrite: bool,
 }
@@ -71,8 +71,8 @@ impl Target {
     pub fn new(table: Table) -> Self {
         let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
-        let (checks, partition) = conditions(&table);
-        Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
+        let (checks, partition) = compile_checks(&table);
+        Target { codec: TableCodec::new(&table), indexes, checks, partition_check: partition, is_rewrite: false, table }
     }
 
     /// Like [`Target::new`], but cached for each descriptor.
@@ -85,7 +85,7 @@ impl Target {
     /// NOT NULL and the given `checks`, because the rewrite cannot violate the others.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
-        Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
+        Target { checks, partition_check: None, is_rewrite: true, ..Target::new(table) }
     }
 
     /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
@@ -129,7 +129,7 @@ impl Target {
 
     /// Whether the row satisfies the table's partition constraint. Always true if the table is not a partition.
     pub fn is_within_bound(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
-        self.partition.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
+        self.partition_check.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
     }
 
     /// Returns the constraints that a row violates, in the order in which PostgreSQL checks them. A condition whose
@@ -142,7 +142,7 @@ impl Target {
         let columns = self.table.columns.iter().zip(row).enumerate();
         let nulls = columns.filter(|(_, (column, value))| !column.nullable && value.is_null());
         let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
-        let conditions = checks.chain(self.partition.iter().map(|bound| (Violation::Partition, bound)));
+        let conditions = checks.chain(self.partition_check.iter().map(|bound| (Violation::Partition, bound)));
         let failed = conditions.filter_map(move |(violation, check)| match check.holds(row, evaluator) {
             Ok(true) => None,
             other => Some((violation, other.err())),
@@ -183,7 +183,7 @@ impl Target {
         }
         let positions = index.form().columns().iter().map(|(at, _)| *at);
         let values: Vec<(usize, &Datum)> = positions.map(|at| (at, &row[at])).collect();
-        violated(&self.table, &index.descriptor.name, &values)
+        unique_violation_with_key(&self.table, &index.descriptor.name, &values)
     }
 
     /// The secondary index that a key of this table belongs to.
@@ -213,11 +213,15 @@ impl Target {
                     };
                     let values: Vec<String> = values.iter().zip(index.form().columns()).map(format_value).collect();
                     let detail = format!("Key ({})=({}) already exists.", labels.join(", "), values.join(", "));
-                    violated(&self.table, &index.descriptor.name, &[]).with_detail(detail)
+                    unique_violation_with_key(&self.table, &index.descriptor.name, &[]).with_detail(detail)
                 }
                 Ok(values) => {
                     let positions = index.form().columns().iter().map(|(at, _)| *at);
-                    violated(&self.table, &index.descriptor.name, &positions.zip(&values).collect::<Vec<_>>())
+                    unique_violation_with_key(
+                        &self.table,
+                        &index.descriptor.name,
+                        &positions.zip(&values).collect::<Vec<_>>(),
+                    )
                 }
                 Err(error) => error,
             };
@@ -231,7 +235,7 @@ impl Target {
 }
 
 /// A table's CHECK constraints, and the condition of its partition bound. Compiled once for each descriptor.
-fn conditions(table: &Table) -> (Vec<Check>, Option<Check>) {
+fn compile_checks(table: &Table) -> (Vec<Check>, Option<Check>) {
     static COMPILED: LazyLock<DescriptorCache<(Vec<Check>, Option<Check>)>> = LazyLock::new(DescriptorCache::default);
     if table.checks.is_empty() && table.family.partition.is_none() {
         return (Vec::new(), None);
@@ -303,10 +307,10 @@ pub fn failing_columns(table: &TableDescriptor, row: &[Datum], positions: impl I
 /// Returns error 23505 for a row of `table` whose primary key already exists.
 pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
     let values: Vec<(usize, &Datum)> = table.key.iter().map(|at| (*at, &row[*at])).collect();
-    violated(table, table.primary_key.as_deref().unwrap_or_default(), &values)
+    unique_violation_with_key(table, table.primary_key.as_deref().unwrap_or_default(), &values)
 }
 
-fn violated(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
+fn unique_violation_with_key(table: &TableDescriptor, constraint: &str, values: &[(usize, &Datum)]) -> SqlError {
     let names: Vec<_> = values.iter().map(|(at, _)| quoted(&table.columns[*at].name)).collect();
     let values: Vec<String> = values.iter().map(|(at, value)| format_truncated(value, &table.columns[*at])).collect();
     let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));

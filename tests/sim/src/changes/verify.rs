@@ -37,16 +37,16 @@ impl RegionChanger {
         let mut rng = self.world.rng("verify");
         while self.world.now() < until {
             self.world.sleep(Owner::Harness, rng.random_range(Duration::ZERO..PAUSE_MAX)).await;
-            let led_regions = self.led();
+            let led_regions = self.led_regions();
             if led_regions.is_empty() {
                 continue;
             }
             let (led_region, id) = (&led_regions[rng.random_range(0..led_regions.len())], rng.random());
-            let hashes = self.verify_one(led_region, id).await;
+            let hashes = self.hash_replicas(led_region, id).await;
             if hashes.len() > 1 {
                 self.world.count("replicas compared", hashes.len() as u64);
             }
-            if let Some(reason) = compare(&hashes) {
+            if let Some(reason) = first_difference(&hashes) {
                 self.world.fail(reason);
             }
         }
@@ -55,18 +55,18 @@ impl RegionChanger {
     /// Compares the replicas of every region that has a leader, once.
     pub async fn verify_all(&self) -> Comparison {
         let mut comparison = Comparison::default();
-        for (n, led_region) in self.led().iter().enumerate() {
+        for (n, led_region) in self.led_regions().iter().enumerate() {
             // Derive the ids of the consistency checks from the time, so that they differ from those of the previous
             // call.
-            let hashes = self.verify_one(led_region, self.world.now().as_micros() as u64 + n as u64).await;
+            let hashes = self.hash_replicas(led_region, self.world.now().as_micros() as u64 + n as u64).await;
             comparison.compared += usize::from(hashes.len() == led_region.region.peers.len());
-            comparison.found.extend(compare(&hashes));
+            comparison.found.extend(first_difference(&hashes));
         }
         comparison
     }
 
     /// Proposes a Raft log entry that makes each replica of a region hash its data, and returns the hashes by store.
-    async fn verify_one(&self, led_region: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
+    async fn hash_replicas(&self, led_region: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led_region.store.clone(), led_region.target());
         let marking = async move { drop(store.mark(&target, id).await) };
         // Ignore the result of proposing the entry. Even after an error, the replicas may have applied it and hashed
@@ -86,7 +86,7 @@ impl RegionChanger {
 }
 
 /// Describes the first difference between the replicas' results, if there is one.
-fn compare(hashes: &BTreeMap<StoreId, HashedReplica>) -> Option<String> {
+fn first_difference(hashes: &BTreeMap<StoreId, HashedReplica>) -> Option<String> {
     let (first_store, first) = hashes.first_key_value()?;
     for (store, other) in hashes {
         let id = first.region.id;

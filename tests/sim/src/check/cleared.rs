@@ -54,13 +54,13 @@ pub struct Observation {
 }
 
 impl Observation {
-    fn answered(&self) -> Duration {
+    fn answered_at(&self) -> Duration {
         self.span.answered.unwrap_or(Duration::MAX)
     }
     /// Returns whether this read provably came before the insert of `element`. Every insert is also recorded in a
     /// journal table, so the proof is that the read scanned the matching part of the journal and did not find the
     /// element.
-    fn was_before(&self, element: u64) -> bool {
+    fn precedes_insert(&self, element: u64) -> bool {
         element >= self.journal_from && !self.journal.contains(&element)
     }
 }
@@ -72,22 +72,22 @@ struct ElementLifetime {
     /// once.
     with_emptying: bool,
     /// The earliest time at which the element's insert may have taken effect.
-    after: Duration,
+    possible_from: Duration,
     /// The time at which the element's insert was acknowledged. From then on it must be in the set, until a clear
     /// removes it.
-    from: Duration,
+    certain_from: Duration,
     /// The time from which the element may be gone, because the set may have been cleared.
-    shaky: Duration,
+    maybe_gone_from: Duration,
     /// The time from which the element is certainly gone, because the set was cleared.
-    gone: Duration,
+    gone_from: Duration,
 }
 
 /// Checks all reads. The error describes the first impossible one.
 pub fn check(history: &History) -> Result<(), String> {
     let lives: BTreeMap<u64, ElementLifetime> =
-        history.added.iter().map(|(element, span)| (*element, life(history, *element, *span))).collect();
+        history.added.iter().map(|(element, span)| (*element, element_lifetime(history, *element, *span))).collect();
     for observation in &history.looks {
-        let (span, seen, answered) = (observation.span, &observation.seen, observation.answered());
+        let (span, seen, answered) = (observation.span, &observation.seen, observation.answered_at());
         for element in seen.union(&observation.journal) {
             if history.refused.contains(element) {
                 return Err(format!("a look at {:?} saw {element}, whose adding was refused", span.called));
@@ -95,45 +95,51 @@ pub fn check(history: &History) -> Result<(), String> {
             if history.added.get(element).is_none_or(|added| added.called > answered) {
                 return Err(format!("a look at {:?} saw {element}, which nobody had added", span.called));
             }
-            let gone = lives[element].gone;
+            let gone = lives[element].gone_from;
             if seen.contains(element) && gone < span.called {
                 return Err(format!("a look at {:?} saw {element}, which was cleared away by {gone:?}", span.called));
             }
         }
         let missing = |(element, lifetime): &(&u64, &ElementLifetime)| {
-            let came =
-                lifetime.from < span.called || (!lifetime.with_emptying && observation.journal.contains(element));
-            came && answered < lifetime.shaky && !seen.contains(element)
+            let came = lifetime.certain_from < span.called
+                || (!lifetime.with_emptying && observation.journal.contains(element));
+            came && answered < lifetime.maybe_gone_from && !seen.contains(element)
         };
         if let Some((element, lifetime)) = lives.iter().find(missing) {
             return Err(format!(
                 "a look at {:?} did not see {element}, which came after {:?} and was not cleared away since",
-                span.called, lifetime.after
+                span.called, lifetime.possible_from
             ));
         }
     }
     Ok(())
 }
 
-fn life(history: &History, element: u64, span: Span) -> ElementLifetime {
+fn element_lifetime(history: &History, element: u64, span: Span) -> ElementLifetime {
     let before = history
         .looks
         .iter()
-        .filter(|observation| observation.was_before(element))
+        .filter(|observation| observation.precedes_insert(element))
         .map(|observation| observation.span.called);
     // An unanswered insert may never take effect, or may do so after any clear.
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
-    let mut lifetime = ElementLifetime { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
+    let mut lifetime = ElementLifetime {
+        with_emptying,
+        possible_from: after,
+        certain_from: from,
+        maybe_gone_from: Duration::MAX,
+        gone_from: Duration::MAX,
+    };
     // If one transaction both clears the set and inserts an element, that element survives the clearing.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);
-        if answered >= lifetime.after {
-            lifetime.shaky = lifetime.shaky.min(clear.called);
+        if answered >= lifetime.possible_from {
+            lifetime.maybe_gone_from = lifetime.maybe_gone_from.min(clear.called);
         }
         if clear.called > from {
-            lifetime.gone = lifetime.gone.min(answered);
+            lifetime.gone_from = lifetime.gone_from.min(answered);
         }
     }
     lifetime

@@ -24,7 +24,7 @@ const HEARD_WITHIN: Duration = Duration::from_millis(5_500);
 struct Observations {
     /// When PD last received a store's heartbeat, in simulation time. The key is (the store that PD runs on, the
     /// sender).
-    heard: BTreeMap<(StoreId, StoreId), Duration>,
+    last_heartbeats: BTreeMap<(StoreId, StoreId), Duration>,
     /// The latest description of each region that a store has reported in a heartbeat, to any PD leader.
     regions: BTreeMap<RegionId, Region>,
 }
@@ -50,7 +50,7 @@ impl PdInvariantChecker {
         let mut seen = self.0.lock();
         if request.listen_ms == 0 {
             let store = request.store.as_ref().and_then(|s| s.store.as_ref()).map_or(0, |s| s.id);
-            seen.heard.insert((pd, StoreId(store)), world.now());
+            seen.last_heartbeats.insert((pd, StoreId(store)), world.now());
             let regions = request.regions.iter().filter_map(|r| Region::try_from(r.region.clone()?).ok());
             seen.regions.extend(regions.map(|r| (r.id, r)));
         }
@@ -58,7 +58,7 @@ impl PdInvariantChecker {
             match &step.kind {
                 Some(Kind::ChangePeers(_)) => {
                     world.count("memberships changed by PD", 1);
-                    seen.judge(world.now(), pd, step)?;
+                    seen.check_step(world.now(), pd, step)?;
                 }
                 Some(Kind::TransferLeader(_)) => world.count("leaders moved by PD", 1),
                 Some(Kind::Split(_)) => world.count("splits by PD", 1),
@@ -71,7 +71,7 @@ impl PdInvariantChecker {
 }
 
 impl Observations {
-    fn judge(&self, now: Duration, pd: StoreId, step: &RegionStep) -> Result<(), String> {
+    fn check_step(&self, now: Duration, pd: StoreId, step: &RegionStep) -> Result<(), String> {
         let Some(Kind::ChangePeers(change)) = &step.kind else { return Ok(()) };
         let Some(region) = self.regions.get(&RegionId(step.region_id)) else { return Ok(()) };
         if step.epoch.map(Epoch::from) != Some(region.epoch) {
@@ -93,7 +93,7 @@ impl Observations {
             (does && !down.contains(&p.id)) || up.contains(&p.id)
         };
         let lives = |p: &&Peer| {
-            let heartbeat = self.heard.get(&(pd, p.store));
+            let heartbeat = self.last_heartbeats.get(&(pd, p.store));
             p.store == pd || heartbeat.is_some_and(|at| now.saturating_sub(*at) <= HEARD_WITHIN)
         };
         let voters: Vec<_> = region.peers.iter().filter(votes).collect();

@@ -20,21 +20,21 @@ use tokio::sync::oneshot;
 
 struct Lease {
     range: KeyRange,
-    until: Duration,
+    expires_at: Duration,
 }
 
 #[derive(Default)]
 struct Observations {
     leaders: BTreeMap<(RegionId, Term), StoreId>,
-    applied: BTreeMap<(RegionId, LogIndex), (Term, u64)>,
+    applied_entries: BTreeMap<(RegionId, LogIndex), (Term, u64)>,
     leases: BTreeMap<(RegionId, StoreId), Lease>,
     /// The time of each store's last activity.
-    stirred: BTreeMap<StoreId, Duration>,
+    last_activity: BTreeMap<StoreId, Duration>,
     /// The membership changes that were already checked.
-    memberships: BTreeSet<(RegionId, LogIndex, Term)>,
-    curious: Vec<oneshot::Sender<StoreId>>,
-    hungry: Vec<oneshot::Sender<StoreId>>,
-    greedy: Vec<oneshot::Sender<StoreId>>,
+    checked_conf_changes: BTreeSet<(RegionId, LogIndex, Term)>,
+    election_waiters: Vec<oneshot::Sender<StoreId>>,
+    snapshot_waiters: Vec<oneshot::Sender<StoreId>>,
+    merge_waiters: Vec<oneshot::Sender<StoreId>>,
 }
 
 /// Observes all stores at once, and checks the invariants between them.
@@ -47,7 +47,7 @@ impl RaftInvariantChecker {
         let mut seen = self.0.lock();
         if !seen.leaders.contains_key(&(region, term)) {
             // Ignore send errors: the receiver may have been dropped.
-            seen.curious.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
+            seen.election_waiters.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
         }
         let first = *seen.leaders.entry((region, term)).or_insert(store);
         match first == store {
@@ -59,34 +59,34 @@ impl RaftInvariantChecker {
     /// Returns a channel that receives the id of the next store to win a Raft election, in any region.
     pub fn next_election(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
-        self.0.lock().curious.push(asker);
+        self.0.lock().election_waiters.push(asker);
         answer
     }
 
     /// Returns a channel that receives the id of the next store that starts to apply a Raft snapshot, in any region.
     pub fn next_snapshot(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
-        self.0.lock().hungry.push(asker);
+        self.0.lock().snapshot_waiters.push(asker);
         answer
     }
 
     /// Returns a channel that receives the id of the next store to apply a region merge.
     pub fn next_merge(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
-        self.0.lock().greedy.push(asker);
+        self.0.lock().merge_waiters.push(asker);
         answer
     }
 
     /// Records that `store` has applied a region merge.
     pub fn merged(&self, store: StoreId) {
         // Ignore send errors: the receiver may have been dropped.
-        self.0.lock().greedy.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
+        self.0.lock().merge_waiters.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
     }
 
     /// Records that `store` has started to apply a snapshot.
     pub fn takes_snapshot(&self, store: StoreId) {
         // Ignore send errors: the receiver may have been dropped.
-        self.0.lock().hungry.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
+        self.0.lock().snapshot_waiters.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
     }
 
     /// Records that `store` applies an entry whose bytes have this `hash`. Fails if another store applied a different
@@ -99,7 +99,7 @@ impl RaftInvariantChecker {
         hash: u64,
         store: StoreId,
     ) -> Result<(), String> {
-        let first = *self.0.lock().applied.entry((region, index)).or_insert((term, hash));
+        let first = *self.0.lock().applied_entries.entry((region, index)).or_insert((term, hash));
         match first == (term, hash) {
             true => Ok(()),
             false => Err(format!(
@@ -118,21 +118,21 @@ impl RaftInvariantChecker {
             seen.leases.remove(&key);
             return Ok(());
         };
-        seen.leases.retain(|_, lease| lease.until > now);
-        seen.leases.insert(key, Lease { range: region.range.clone(), until });
+        seen.leases.retain(|_, lease| lease.expires_at > now);
+        seen.leases.insert(key, Lease { range: region.range.clone(), expires_at: until });
         let covers = |lease: &Lease| lease.range.intersect(&region.range).is_some();
         match seen.leases.iter().find(|((_, other), lease)| *other != store && covers(lease)) {
             None => Ok(()),
             Some(((id, other), lease)) => Err(format!(
                 "{}: {store} has the lease until {until:?}, and {other} that of {id} until {:?}",
-                region.id, lease.until
+                region.id, lease.expires_at
             )),
         }
     }
 
     /// Records that `store` is alive at `now`.
     pub fn stirs(&self, store: StoreId, now: Duration) {
-        self.0.lock().stirred.insert(store, now);
+        self.0.lock().last_activity.insert(store, now);
     }
 
     /// Checks a proposed membership change: a quorum of the new voters must be alive. A voter counts as dead once its
@@ -145,12 +145,12 @@ impl RaftInvariantChecker {
         silence: Duration,
     ) -> Result<(), String> {
         let mut seen = self.0.lock();
-        if !seen.memberships.insert((region, index, term)) {
+        if !seen.checked_conf_changes.insert((region, index, term)) {
             return Ok(());
         }
         let voters: Vec<_> =
             peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).collect();
-        let alive = |p: &&&Peer| seen.stirred.get(&p.store).is_some_and(|at| now < *at + silence);
+        let alive = |p: &&&Peer| seen.last_activity.get(&p.store).is_some_and(|at| now < *at + silence);
         let living = voters.iter().filter(alive).count();
         match living > voters.len() / 2 {
             true => Ok(()),

@@ -21,20 +21,20 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub(super) fn of_store(self) -> raftstore::Planted {
+    pub(super) fn store_bug(self) -> raftstore::Planted {
         match self {
             Bug::Store(bug) => bug,
             _ => raftstore::Planted::Nothing,
         }
     }
-    pub(super) fn of_kv(self) -> kv::planted::PlantedSlot {
+    pub(super) fn kv_bug(self) -> kv::planted::PlantedSlot {
         match self {
             #[cfg(feature = "planted-bugs")]
             Bug::Kv(bug) => kv::planted::PlantedSlot::of(bug),
             _ => kv::planted::PlantedSlot::default(),
         }
     }
-    pub(super) fn of_pd(self) -> Option<pd::Planted> {
+    pub(super) fn pd_bug(self) -> Option<pd::Planted> {
         match self {
             #[cfg(feature = "planted-bugs")]
             Bug::Pd(bug) => Some(bug),
@@ -45,7 +45,7 @@ impl Bug {
     ///
     /// The bug `TsoWindowNotPersisted` makes PD hand out old timestamps again. It needs an hour of GC retention,
     /// because otherwise those timestamps would be refused as too old, which would hide the bug.
-    pub(super) fn rules(self, rules: node::Rules) -> node::Rules {
+    pub(super) fn adjust_pd_rules(self, rules: node::Rules) -> node::Rules {
         match self {
             #[cfg(feature = "planted-bugs")]
             Bug::Pd(pd::Planted::TsoWindowNotPersisted) => {
@@ -55,7 +55,7 @@ impl Bug {
         }
     }
     #[cfg(feature = "sql")]
-    pub(crate) fn of_sql(self) -> catalog::planted::PlantedSlot {
+    pub(crate) fn sql_bug(self) -> catalog::planted::PlantedSlot {
         match self {
             #[cfg(feature = "planted-bugs")]
             Bug::Sql(bug) => catalog::planted::PlantedSlot::of(bug),

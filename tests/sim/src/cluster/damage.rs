@@ -57,8 +57,8 @@ impl FileDamage {
         self.wait(FIRST_PAUSE).await;
         while self.cluster.world.now() + WINDOW.end * 2 < until {
             let node = self.rng.random_range(0..self.cluster.machines.len());
-            match (self.is_whole(), self.rng.random_bool(0.5)) {
-                (true, true) => self.cut_log(node).await,
+            match (self.is_cluster_healthy(), self.rng.random_bool(0.5)) {
+                (true, true) => self.truncate_log(node).await,
                 (true, false) => self.damage_block(node),
                 (false, _) => {}
             }
@@ -67,9 +67,10 @@ impl FileDamage {
     }
 
     /// Returns whether all nodes run, without damage and with all replicas rebuilt.
-    fn is_whole(&self) -> bool {
+    fn is_cluster_healthy(&self) -> bool {
         (0..self.cluster.machines.len()).all(|node| {
-            let is_rebuilt = self.cluster.life(node).is_some_and(|incarnation| !incarnation.node.is_rebuilding());
+            let is_rebuilt =
+                self.cluster.incarnation(node).is_some_and(|incarnation| !incarnation.node.is_rebuilding());
             is_rebuilt && self.cluster.client(node).is_some() && !self.cluster.engine(node).has_bad_block()
         })
     }
@@ -88,7 +89,7 @@ impl FileDamage {
 
     /// Lets `victim` and one other node commit without the third, and cuts these commits off the victim's log. Then the
     /// node with the only copy is cut off, so that the two that lack them could form a quorum.
-    async fn cut_log(&mut self, victim: NodeIndex) {
+    async fn truncate_log(&mut self, victim: NodeIndex) {
         let nodes = self.cluster.machines.len();
         let (absent, holder) = ((victim + 1) % nodes, (victim + 2) % nodes);
         let image = self.cluster.machines.image(victim);
@@ -97,7 +98,8 @@ impl FileDamage {
         self.cluster.world.count("logs cut", 1);
         self.cluster.crash(victim);
         self.cluster.machines.cut_back(victim, image);
-        if self.cluster.machines.has_lost_writes(victim) && self.cluster.settings.bug.of_store() != Planted::CutLogVotes
+        if self.cluster.machines.has_lost_writes(victim)
+            && self.cluster.settings.bug.store_bug() != Planted::CutLogVotes
         {
             self.replace_store(victim, identity);
         }
@@ -134,7 +136,7 @@ impl FileDamage {
 
     /// Returns the identity of a node's store; `None` while the node is down.
     fn identity(&self, node: NodeIndex) -> Option<StoreIdentity> {
-        self.cluster.life(node)?.node.identity().expect("memory does not fail")
+        self.cluster.incarnation(node)?.node.identity().expect("memory does not fail")
     }
 
     fn replace_store(&mut self, node: NodeIndex, identity: StoreIdentity) {

@@ -62,7 +62,7 @@ pub trait SystemUnderTest: Send + Sync + Sized + 'static {
 }
 
 struct Incarnation<S: SystemUnderTest> {
-    life: S::Incarnation,
+    instance: S::Incarnation,
     /// The node's client; `None` until the node serves.
     client: Option<S::Client>,
 }
@@ -75,8 +75,8 @@ pub struct Cluster<S: SystemUnderTest> {
     raft_checker: Arc<RaftInvariantChecker>,
     software: S,
     /// The running software instance of each node; `None` while the node is down.
-    lives: Mutex<Vec<Option<Incarnation<S>>>>,
-    hook: Mutex<Option<BootHook<S::Client>>>,
+    incarnations: Mutex<Vec<Option<Incarnation<S>>>>,
+    boot_hook: Mutex<Option<BootHook<S::Client>>>,
 }
 
 impl<S: SystemUnderTest> Cluster<S> {
@@ -88,15 +88,15 @@ impl<S: SystemUnderTest> Cluster<S> {
             settings,
             raft_checker: Arc::default(),
             software,
-            lives: Mutex::new((0..nodes).map(|_| None).collect()),
-            hook: Mutex::default(),
+            incarnations: Mutex::new((0..nodes).map(|_| None).collect()),
+            boot_hook: Mutex::default(),
         })
     }
 
     /// Returns whether every region with a leader would keep a majority of its voters without this node.
     pub fn can_spare(&self, node: NodeIndex) -> bool {
         let stores = (0..self.machines.len())
-            .filter_map(|node| self.life(node))
+            .filter_map(|node| self.incarnation(node))
             .filter_map(|incarnation| S::store(&incarnation));
         let led_regions = stores.flat_map(|store| store.statuses()).filter(|status| status.view.role == Role::Leader);
         let mut regions = led_regions.map(|status| status.view.region.clone());
@@ -108,13 +108,13 @@ impl<S: SystemUnderTest> Cluster<S> {
     }
 
     /// Returns the running instance (incarnation) of a node's software; `None` while the node is down.
-    fn life(&self, node: NodeIndex) -> Option<S::Incarnation> {
-        self.lives.lock()[node].as_ref().map(|incarnation| incarnation.life.clone())
+    fn incarnation(&self, node: NodeIndex) -> Option<S::Incarnation> {
+        self.incarnations.lock()[node].as_ref().map(|incarnation| incarnation.instance.clone())
     }
 
     /// A client on a node; `None` while the node is down or does not serve yet.
     pub fn client(&self, node: NodeIndex) -> Option<S::Client> {
-        self.lives.lock()[node].as_ref().and_then(|incarnation| incarnation.client.clone())
+        self.incarnations.lock()[node].as_ref().and_then(|incarnation| incarnation.client.clone())
     }
 
     /// Calls `hook` for every node that serves now, and again whenever a node starts to serve.
@@ -124,7 +124,7 @@ impl<S: SystemUnderTest> Cluster<S> {
                 hook(node, owner, client);
             }
         }
-        *self.hook.lock() = Some(hook);
+        *self.boot_hook.lock() = Some(hook);
     }
 
     /// Returns the number of nodes.
@@ -134,7 +134,7 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Returns a handle to a node's store; `None` if the node is down or has no store yet.
     pub fn store(&self, node: NodeIndex) -> Option<StoreHandle> {
-        self.life(node).and_then(|incarnation| S::store(&incarnation))
+        self.incarnation(node).and_then(|incarnation| S::store(&incarnation))
     }
 
     /// Returns a node's state engine.
@@ -149,18 +149,18 @@ impl<S: SystemUnderTest> Cluster<S> {
 
     /// Breaks reference cycles at the end of a run.
     pub fn shut_down(&self) {
-        *self.hook.lock() = None;
-        let lives: Vec<_> = self.lives.lock().iter_mut().map(Option::take).collect();
+        *self.boot_hook.lock() = None;
+        let lives: Vec<_> = self.incarnations.lock().iter_mut().map(Option::take).collect();
         drop(lives);
     }
 
     /// Records that `node` has finished booting and serves requests. Then calls the callback set by `on_ready`.
-    fn ready(&self, node: NodeIndex, owner: Owner, client: S::Client) {
-        if let Some(incarnation) = &mut self.lives.lock()[node] {
+    fn mark_ready(&self, node: NodeIndex, owner: Owner, client: S::Client) {
+        if let Some(incarnation) = &mut self.incarnations.lock()[node] {
             incarnation.client = Some(client.clone());
         }
         self.world.count("nodes started", 1);
-        if let Some(hook) = &*self.hook.lock() {
+        if let Some(hook) = &*self.boot_hook.lock() {
             hook(node, owner, client);
         }
     }
@@ -178,7 +178,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         messages.iter().for_each(|message| trace.add_bytes(&message.message));
         let receiver = Arc::downgrade(self);
         self.network().send(from, to, "raft", trace.hash(), move || {
-            if let Some(incarnation) = receiver.upgrade().and_then(|cluster| cluster.life(to)) {
+            if let Some(incarnation) = receiver.upgrade().and_then(|cluster| cluster.incarnation(to)) {
                 deliver(incarnation);
             }
         });
@@ -196,7 +196,7 @@ impl<S: SystemUnderTest> Cluster<S> {
         let receiver = Arc::downgrade(self);
         let transfer = Transfer { world: self.world.clone(), network: self.network().clone(), from, to };
         transfer.start(snapshot, move || {
-            begin(receiver.upgrade().and_then(|cluster| cluster.life(to)).ok_or("it is down")?)
+            begin(receiver.upgrade().and_then(|cluster| cluster.incarnation(to)).ok_or("it is down")?)
         });
     }
 
@@ -217,7 +217,7 @@ impl<S: SystemUnderTest> Cluster<S> {
     {
         let callee = Arc::downgrade(self);
         let answer = self.network().call(from, to, label, move || async move {
-            let incarnation = callee.upgrade().and_then(|cluster| cluster.life(to))?;
+            let incarnation = callee.upgrade().and_then(|cluster| cluster.incarnation(to))?;
             Some(serve(incarnation).await)
         });
         match select(pin!(answer), pin!(self.world.sleep(owner, limit))).await {
@@ -234,8 +234,8 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
     }
 
     fn crash(&self, node: NodeIndex) {
-        let ended = self.lives.lock()[node].take();
-        if let Some(store) = ended.as_ref().and_then(|ended| S::store(&ended.life)) {
+        let ended = self.incarnations.lock()[node].take();
+        if let Some(store) = ended.as_ref().and_then(|ended| S::store(&ended.instance)) {
             self.raft_checker.died(store.store());
         }
         self.machines.crash(node);
@@ -247,11 +247,11 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
         let machine = self.machines.boot(node);
         let owner = machine.owner;
         let incarnation = S::boot(self, machine);
-        self.lives.lock()[node] = Some(Incarnation { life: incarnation.clone(), client: None });
+        self.incarnations.lock()[node] = Some(Incarnation { instance: incarnation.clone(), client: None });
         let cluster = self.clone();
         self.world.spawn(owner, async move {
             match S::serve(cluster.clone(), incarnation, node, owner).await {
-                Ok(client) => cluster.ready(node, owner, client),
+                Ok(client) => cluster.mark_ready(node, owner, client),
                 Err(reason) => cluster.world.fail(format!("node {node} does not start: {reason}")),
             }
         });
@@ -262,15 +262,15 @@ impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
     }
 
     fn leads(&self, node: NodeIndex) -> bool {
-        self.life(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads(&store))
+        self.incarnation(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads(&store))
     }
 
     fn leads_pd(&self, node: NodeIndex) -> bool {
-        self.life(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads_pd(&store))
+        self.incarnation(node).and_then(|incarnation| S::store(&incarnation)).is_some_and(|store| leads_pd(&store))
     }
 
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)> {
-        let store = self.life(node).and_then(|incarnation| S::store(&incarnation));
+        let store = self.incarnation(node).and_then(|incarnation| S::store(&incarnation));
         store.map(|store| leads_beside_heirs(&store)).unwrap_or_default()
     }
 

@@ -167,16 +167,16 @@ impl<T: Application> Nodes<T> {
             fresh_uuid: rng.random(),
             fresh_cluster_id: rng.random_range(1..=u64::MAX),
             store: StoreConfig {
-                planted: bug.of_store(),
+                planted: bug.store_bug(),
                 log: SHORT_LOG,
                 sync_every: SYNC_EVERY,
                 ..StoreConfig::new(StoreId(0), rng.random())
             },
-            client: kv::ClientConfig { seed: rng.random(), plant: bug.of_kv(), ingest_bytes: 0, ..client },
+            client: kv::ClientConfig { seed: rng.random(), plant: bug.kv_bug(), ingest_bytes: 0, ..client },
             caches: blocks::LIMITS,
             verify_every: Duration::ZERO,
-            rules: bug.rules(cluster.software.rules.clone()),
-            planted: bug.of_pd(),
+            rules: bug.adjust_pd_rules(cluster.software.rules.clone()),
+            planted: bug.pd_bug(),
         }
     }
 }
@@ -190,8 +190,12 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
         let mut rng = cluster.world.rng(&format!("node {owner:?}"));
         let config = Self::config(cluster, from, &mut rng);
         let (world, weak, disk) = (cluster.world.clone(), Arc::downgrade(cluster), machine.disk.clone());
-        let runner =
-            Runner { world: world.clone(), raft_checker: cluster.raft_checker.clone(), seed: rng.random(), machine };
+        let runner = SimStoreRunner {
+            world: world.clone(),
+            raft_checker: cluster.raft_checker.clone(),
+            seed: rng.random(),
+            machine,
+        };
         let rpc = Arc::new(SimRpc { from, owner, cluster: weak.clone() });
         (0..cluster.nodes()).for_each(|to| cluster.network().set_relay(from, to, None));
         let drivers = Drivers {
@@ -221,7 +225,7 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
             let NodeIncarnation { node, clock } = incarnation;
             node.start().await.map_err(|error| error.to_string())?;
             let (world, bug) = (cluster.world.clone(), cluster.settings.bug);
-            count_collected(&world, &node, owner);
+            spawn_coverage_counter(&world, &node, owner);
             cluster.software.application.move_in(StartedNode { node, world, owner, clock, bug }).await
         })
     }
@@ -232,14 +236,14 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
 }
 
 /// Runs a node's store on simulation events instead of threads.
-struct Runner {
+struct SimStoreRunner {
     world: World,
     raft_checker: Arc<RaftInvariantChecker>,
     seed: u64,
     machine: Machine,
 }
 
-impl StoreRunner for Runner {
+impl StoreRunner for SimStoreRunner {
     fn run(&self, core: StoreCore, handle: StoreHandle, transport: Arc<dyn Transport>) -> Result<(), String> {
         let drivers = StoreDrivers {
             world: self.world.clone(),
@@ -310,7 +314,7 @@ impl<T: Application> SimRpc<T> {
     }
 }
 
-fn limit(header: Option<&RequestHeader>) -> Duration {
+fn call_timeout(header: Option<&RequestHeader>) -> Duration {
     match header.map_or(0, |header| header.deadline_ms) {
         0 => CALL_LIMIT,
         deadline => Duration::from_millis(deadline),
@@ -326,7 +330,7 @@ impl<T: Application> NodeRpc for SimRpc<T> {
         self.call(address, "accept", CALL_LIMIT, move |node| async move { node.accept(request) }).await
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {
-        let limit = limit(request.header.as_ref());
+        let limit = call_timeout(request.header.as_ref());
         self.call(address, "pd", limit, move |node| async move { node.pd(request).await }).await
     }
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError> {
@@ -344,13 +348,13 @@ impl<T: Application> NodeRpc for SimRpc<T> {
         self.call(address, "heartbeat", CALL_LIMIT, serve).await
     }
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
-        let limit = limit(request.header.as_ref());
+        let limit = call_timeout(request.header.as_ref());
         let request_body = request.body.clone();
         let response = self.call(address, "kv", limit, move |node| async move { node.kv(request).await }).await?;
         if let (Some(request_body), Some(answered), Some(cluster)) =
             (&request_body, &response.body, self.cluster.upgrade())
         {
-            count(&cluster.world, request_body, answered);
+            count_kv_request(&cluster.world, request_body, answered);
         }
         Ok(response)
     }
@@ -365,7 +369,7 @@ impl<T: Application> LinkDriver for SimRpc<T> {
         let lost = || CallError::Lost(format!("no answer from {address}"));
         let (cluster, to) = self.cluster.upgrade().zip(index_of(address)).ok_or_else(lost)?;
         let (network, callee) = (cluster.network().direct(), self.cluster.clone());
-        let serve = move || async move { Some(callee.upgrade()?.life(to)?.node.ping(&request)) };
+        let serve = move || async move { Some(callee.upgrade()?.incarnation(to)?.node.ping(&request)) };
         network.call(self.from, to, "ping", serve).await.ok().flatten().ok_or_else(lost)
     }
 
@@ -380,7 +384,7 @@ impl<T: Application> LinkDriver for SimRpc<T> {
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// Spawns a task that adds the node's counters of garbage collection and of local reads to the coverage report.
-fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
+fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
     let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));
     counted.spawn(owner, async move {
@@ -408,7 +412,7 @@ fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
 }
 
 /// Updates the coverage report's counters for one kv request that was sent over the network.
-fn count(world: &World, asked: &Asked, answered: &Answered) {
+fn count_kv_request(world: &World, asked: &Asked, answered: &Answered) {
     match (asked, answered) {
         (Asked::Prewrite(_), Answered::Prewrite(p)) if p.one_pc_commit_ts != 0 => {
             world.count("commits in one phase", 1)

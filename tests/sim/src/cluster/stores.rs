@@ -47,7 +47,7 @@ pub struct Stores {
 impl Stores {
     /// A cluster of `nodes` stores, all down.
     pub fn cluster(world: World, nodes: usize, settings: Settings) -> Arc<Cluster<Stores>> {
-        Cluster::new(world, nodes, settings, Stores { regions: regions(nodes) })
+        Cluster::new(world, nodes, settings, Stores { regions: initial_regions(nodes) })
     }
 }
 
@@ -55,7 +55,7 @@ impl Stores {
 fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
     let defaults = StoreConfig::new(store_of(node), seed);
     StoreConfig {
-        planted: bug.of_store(),
+        planted: bug.store_bug(),
         tick: defaults.tick / 3,
         clock_drift: defaults.clock_drift / 3,
         spare_pause: defaults.spare_pause / 4,
@@ -66,7 +66,7 @@ fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
 }
 
 /// Returns the initial regions. Region n holds the keys that start with byte n.
-fn regions(nodes: usize) -> Vec<Region> {
+fn initial_regions(nodes: usize) -> Vec<Region> {
     let peer = |region: u64, node: usize| Peer {
         id: PeerId(region * 100 + node as u64 + 1),
         store: store_of(node),
@@ -109,7 +109,7 @@ impl SystemUnderTest for Stores {
         node: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<StoresClient, String>> {
-        Box::pin(async move { Ok(StoresClient { node, owner, cluster, known: BTreeMap::new() }) })
+        Box::pin(async move { Ok(StoresClient { node, owner, cluster, region_cache: BTreeMap::new() }) })
     }
 
     fn store(incarnation: &Arc<StoreHost>) -> Option<StoreHandle> {
@@ -147,7 +147,7 @@ pub struct StoresClient {
     owner: Owner,
     cluster: Arc<Cluster<Stores>>,
     /// The cached region of each register. A stale entry is detected when a request to it fails.
-    known: BTreeMap<usize, Target>,
+    region_cache: BTreeMap<usize, Target>,
 }
 
 /// The number of attempts that a session makes to find a region's leader before it gives up.
@@ -163,7 +163,7 @@ fn register_key(register: usize) -> Bytes {
 }
 
 /// Returns the id and epoch of the region that contains `key`, as far as this store knows.
-fn target_here(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
+fn local_target(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
     let views = handle.statuses().into_iter().map(|s| s.view).filter(|v| v.region.range.contains(key));
     let view = views.max_by_key(|v| v.region.epoch.version)?;
     Some(Target { region: view.region.id, epoch: view.region.epoch, term: None })
@@ -172,7 +172,7 @@ fn target_here(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
 impl StoresClient {
     /// Runs `serve` on the store of `node`, through an RPC unless that is this client's own node. Returns `None` if no
     /// answer arrives; `serve` may have run nevertheless.
-    async fn on<Answer, Serving>(
+    async fn call_on_node<Answer, Serving>(
         &self,
         node: NodeIndex,
         serve: impl FnOnce(StoreHandle) -> Serving + Send + 'static,
@@ -183,28 +183,28 @@ impl StoresClient {
     {
         let serve = move |host: Arc<StoreHost>| serve(host.handle().clone());
         if node == self.node {
-            return Some(serve(self.cluster.life(node)?).await);
+            return Some(serve(self.cluster.incarnation(node)?).await);
         }
         self.cluster.call(self.node, self.owner, node, "call", CALL_PATIENCE, serve).await.ok()
     }
 
     /// Returns the region that holds a register's key. Asks the store of `node` unless the region is cached.
-    async fn target(&mut self, node: NodeIndex, register: usize) -> Option<Target> {
-        if let Some(known_value) = self.known.get(&register) {
+    async fn locate_region(&mut self, node: NodeIndex, register: usize) -> Option<Target> {
+        if let Some(known_value) = self.region_cache.get(&register) {
             return Some(*known_value);
         }
         let key = register_key(register);
-        let found = self.on(node, move |handle| async move { target_here(&handle, &key) }).await.flatten();
+        let found = self.call_on_node(node, move |handle| async move { local_target(&handle, &key) }).await.flatten();
         match found {
-            Some(target) => drop(self.known.insert(register, target)),
+            Some(target) => drop(self.region_cache.insert(register, target)),
             None => self.cluster.world.sleep(self.owner, RETRY_PAUSE).await,
         }
         found
     }
 
     /// After a failed request, forgets which region holds the register, and pauses before the next attempt.
-    async fn look_again(&mut self, register: usize) {
-        self.known.remove(&register);
+    async fn invalidate_and_back_off(&mut self, register: usize) {
+        self.region_cache.remove(&register);
         self.cluster.world.sleep(self.owner, RETRY_PAUSE).await;
     }
 }
@@ -216,11 +216,12 @@ impl Registers for StoresClient {
             let mut batch = Batch::default();
             batch.put(Cf::Data, register_key(register), Bytes::copy_from_slice(&value.to_be_bytes()));
             let node = (self.node + attempt) % self.cluster.machines.len();
-            let Some(target) = self.target(node, register).await else { continue };
-            let proposed = self.on(node, move |handle| async move { handle.propose(&target, batch).await }).await;
+            let Some(target) = self.locate_region(node, register).await else { continue };
+            let proposed =
+                self.call_on_node(node, move |handle| async move { handle.propose(&target, batch).await }).await;
             match proposed {
                 Some(Ok(())) => return WriteOutcome::Done,
-                Some(Err(ProposeError::Region(_))) => self.look_again(register).await,
+                Some(Err(ProposeError::Region(_))) => self.invalidate_and_back_off(register).await,
                 Some(Err(ProposeError::Unknown(_))) | None => return WriteOutcome::Unknown,
             }
         }
@@ -231,8 +232,8 @@ impl Registers for StoresClient {
         for attempt in 0..ATTEMPTS {
             let node = (self.node + attempt) % self.cluster.machines.len();
             let world = self.cluster.world.clone();
-            let Some(target) = self.target(node, register).await else { continue };
-            let read = self.on(node, move |handle| async move {
+            let Some(target) = self.locate_region(node, register).await else { continue };
+            let read = self.call_on_node(node, move |handle| async move {
                 match handle.try_snapshot(&target) {
                     Some(answer) => {
                         world.count("lease reads", u64::from(answer.is_ok()));
@@ -249,7 +250,7 @@ impl Registers for StoresClient {
                     let value = snapshot.engine.get(Cf::Data, &register_key(register)).expect("memory does not fail");
                     return Some(value.map_or(0, |v| u64::from_be_bytes(v.as_ref().try_into().expect("eight bytes"))));
                 }
-                Some(Err(_)) | None => self.look_again(register).await,
+                Some(Err(_)) | None => self.invalidate_and_back_off(register).await,
             }
         }
         None

@@ -34,7 +34,7 @@ impl NodeClock {
     }
 }
 
-fn scale(time: Duration, ppm: i64) -> Duration {
+fn apply_drift(time: Duration, ppm: i64) -> Duration {
     let nanos = time.as_nanos() as i128;
     Duration::from_nanos((nanos + nanos * i128::from(ppm) / 1_000_000) as u64)
 }
@@ -45,19 +45,19 @@ const UPTIME: Duration = Duration::from_secs(3600);
 impl NodeClock {
     /// Converts a reading of this node's drifting monotonic clock to the true simulation time.
     pub fn true_time(&self, instant: Instant) -> Duration {
-        scale(instant.0.saturating_sub(UPTIME), -self.drift_ppm)
+        apply_drift(instant.0.saturating_sub(UPTIME), -self.drift_ppm)
     }
 }
 
 impl MonotonicClock for NodeClock {
     fn now(&self) -> Instant {
-        Instant(UPTIME + scale(self.world.now(), self.drift_ppm))
+        Instant(UPTIME + apply_drift(self.world.now(), self.drift_ppm))
     }
 }
 
 impl kv::Clock for NodeClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(self.world.sleep(self.owner, scale(duration, -self.drift_ppm)))
+        Box::pin(self.world.sleep(self.owner, apply_drift(duration, -self.drift_ppm)))
     }
     fn wall_ms(&self) -> u64 {
         let now = EPOCH_MS + self.world.now().as_millis() as u64;

@@ -35,7 +35,7 @@ impl Wake for TaskWaker {
     }
 }
 
-struct Slot {
+struct TaskEntry {
     owner: Owner,
     waker: Arc<TaskWaker>,
     /// The task; `None` while it is being polled.
@@ -43,37 +43,37 @@ struct Slot {
 }
 
 #[derive(Default)]
-struct Slots {
-    next: u64,
+struct TaskTable {
+    next_id: u64,
     // A BTreeMap, so that a node's tasks are dropped in a deterministic order.
-    slots: BTreeMap<u64, Slot>,
+    entries: BTreeMap<u64, TaskEntry>,
 }
 
 /// The tasks of all nodes.
 #[derive(Default)]
 pub(super) struct Executor {
-    slots: Mutex<Slots>,
+    tasks: Mutex<TaskTable>,
     ready: Arc<ReadySet>,
 }
 
 impl Executor {
     /// Adds a task. It is first polled after the current simulation event has been handled.
     pub(super) fn spawn(&self, owner: Owner, task: Task) {
-        let mut slots = self.slots.lock();
-        slots.next += 1;
-        let id = slots.next;
+        let mut slots = self.tasks.lock();
+        slots.next_id += 1;
+        let id = slots.next_id;
         let waker = Arc::new(TaskWaker { id, ready: self.ready.clone() });
-        slots.slots.insert(id, Slot { owner, waker, task: Some(task) });
+        slots.entries.insert(id, TaskEntry { owner, waker, task: Some(task) });
         self.ready.0.lock().insert(id);
     }
 
     /// Drops every task for whose owner `dead` returns true. A task that is being polled is dropped when its poll
     /// returns.
     pub(super) fn drop_tasks(&self, dead: impl Fn(&Owner) -> bool) {
-        let doomed: Vec<Slot> = {
-            let mut slots = self.slots.lock();
-            let ids: Vec<u64> = slots.slots.iter().filter(|(_, s)| dead(&s.owner)).map(|(&id, _)| id).collect();
-            ids.iter().filter_map(|id| slots.slots.remove(id)).collect()
+        let doomed: Vec<TaskEntry> = {
+            let mut slots = self.tasks.lock();
+            let ids: Vec<u64> = slots.entries.iter().filter(|(_, s)| dead(&s.owner)).map(|(&id, _)| id).collect();
+            ids.iter().filter_map(|id| slots.entries.remove(id)).collect()
         };
         // Drop outside the lock, because destructors may wake or spawn tasks.
         drop(doomed);
@@ -96,7 +96,7 @@ impl Executor {
             let waker = Waker::from(waker);
             let polled = catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker))));
             match polled {
-                Ok(Poll::Ready(())) => drop(self.slots.lock().slots.remove(&id)),
+                Ok(Poll::Ready(())) => drop(self.tasks.lock().entries.remove(&id)),
                 Ok(Poll::Pending) => self.put_back(id, task),
                 Err(panic) => return Err(format!("a task panicked: {}", panic_message(&*panic))),
             }
@@ -105,14 +105,14 @@ impl Executor {
     }
 
     fn take(&self, id: u64) -> Option<(Task, Arc<TaskWaker>)> {
-        let mut slots = self.slots.lock();
-        let slot = slots.slots.get_mut(&id)?;
+        let mut slots = self.tasks.lock();
+        let slot = slots.entries.get_mut(&id)?;
         Some((slot.task.take()?, slot.waker.clone()))
     }
 
     fn put_back(&self, id: u64, task: Task) {
-        let mut slots = self.slots.lock();
-        match slots.slots.get_mut(&id) {
+        let mut slots = self.tasks.lock();
+        match slots.entries.get_mut(&id) {
             Some(slot) => slot.task = Some(task),
             // The task's node crashed during the poll.
             None => {

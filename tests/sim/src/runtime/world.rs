@@ -36,19 +36,19 @@ struct Event {
     owner: Owner,
     label: &'static str,
     detail: u64,
-    fire: EventCallback,
+    callback: EventCallback,
 }
 
 struct NodeState {
-    life: u64,
-    up: bool,
+    incarnation: u64,
+    is_up: bool,
     paused_until: Duration,
 }
 
 struct State {
     now: Duration,
     sequence: u64,
-    fired: u64,
+    fired_count: u64,
     events: BTreeMap<(Duration, u64, u64), Event>,
     nodes: Vec<NodeState>,
     schedule_rng: ChaCha8Rng,
@@ -70,14 +70,14 @@ pub struct World(Arc<Inner>);
 impl World {
     /// A world of `nodes` nodes, all down.
     pub fn new(seed: u64, nodes: usize) -> World {
-        let node = || NodeState { life: 0, up: false, paused_until: Duration::ZERO };
+        let node = || NodeState { incarnation: 0, is_up: false, paused_until: Duration::ZERO };
         let state = State {
             now: Duration::ZERO,
             sequence: 0,
-            fired: 0,
+            fired_count: 0,
             events: BTreeMap::new(),
             nodes: (0..nodes).map(|_| node()).collect(),
-            schedule_rng: stream(seed, "schedule"),
+            schedule_rng: named_rng(seed, "schedule"),
             trace: Trace::default(),
             coverage: Coverage::default(),
             failure: None,
@@ -87,7 +87,7 @@ impl World {
 
     /// Returns an independent random stream for `name`, so that one component's draws do not shift another's.
     pub fn rng(&self, name: &str) -> ChaCha8Rng {
-        stream(self.0.seed, name)
+        named_rng(self.0.seed, name)
     }
 
     /// Time since the run began.
@@ -107,7 +107,7 @@ impl World {
     ) {
         let mut state = self.0.state.lock();
         let at = state.now + after;
-        state.push(at, Event { owner, label, detail, fire: Box::new(fire) });
+        state.push_event(at, Event { owner, label, detail, callback: Box::new(fire) });
     }
 
     /// Spawns a task that is dropped when its owner crashes.
@@ -133,24 +133,24 @@ impl World {
 
     /// Returns whether `owner` is still running, that is, has not crashed.
     pub fn alive(&self, owner: Owner) -> bool {
-        self.0.state.lock().alive(owner)
+        self.0.state.lock().is_alive(owner)
     }
 
     /// Returns the `Owner` for a node's current boot (incarnation); `None` if the node is down.
     pub fn owner(&self, node: NodeIndex) -> Option<Owner> {
         let state = self.0.state.lock();
         let n = &state.nodes[node];
-        n.up.then_some(Owner::Node(node, n.life))
+        n.is_up.then_some(Owner::Node(node, n.incarnation))
     }
 
     /// Marks a node as up. Returns the `Owner` for its tasks and events, which is valid until the node's next crash.
     pub fn boot(&self, node: NodeIndex) -> Owner {
         let mut state = self.0.state.lock();
         let n = &mut state.nodes[node];
-        assert!(!n.up, "node {node} is up already");
-        n.up = true;
+        assert!(!n.is_up, "node {node} is up already");
+        n.is_up = true;
         n.paused_until = Duration::ZERO;
-        let owner = Owner::Node(node, n.life);
+        let owner = Owner::Node(node, n.incarnation);
         state.trace.add("boot", node as u64);
         owner
     }
@@ -160,8 +160,8 @@ impl World {
         {
             let mut state = self.0.state.lock();
             let n = &mut state.nodes[node];
-            n.up = false;
-            n.life += 1;
+            n.is_up = false;
+            n.incarnation += 1;
             state.trace.add("crash", node as u64);
             let now = state.now;
             tracing::debug!(?now, node, "crash");
@@ -204,7 +204,7 @@ impl World {
     /// both.
     pub fn trace_hash(&self) -> (u64, u64) {
         let state = self.0.state.lock();
-        (state.trace.hash(), state.fired)
+        (state.trace.hash(), state.fired_count)
     }
 
     /// Runs the simulation until `done` returns true. Fails if a failure is reported, or if virtual time exceeds
@@ -221,7 +221,7 @@ impl World {
             if done() {
                 return Ok(());
             }
-            let Some(fire) = self.next(limit)? else { continue };
+            let Some(fire) = self.pop_event(limit)? else { continue };
             if let Err(panic) = catch_unwind(AssertUnwindSafe(fire)) {
                 self.fail(format!("an event panicked: {}", panic_message(&*panic)));
             }
@@ -236,17 +236,17 @@ impl World {
     }
 
     /// Pops the next event. Returns `None` if it was postponed for a paused owner, or dropped for a crashed one.
-    fn next(&self, limit: Duration) -> Result<Option<EventCallback>, String> {
+    fn pop_event(&self, limit: Duration) -> Result<Option<EventCallback>, String> {
         let mut state = self.0.state.lock();
         let Some(((at, _, _), event)) = state.events.pop_first() else {
             return Err("nothing is left to happen, and the run is not done: a task waits for ever".into());
         };
-        state.fired += 1;
-        if at > limit || state.fired > EVENTS_MAX {
-            return Err(format!("not done after {at:?} of virtual time and {} events", state.fired));
+        state.fired_count += 1;
+        if at > limit || state.fired_count > EVENTS_MAX {
+            return Err(format!("not done after {at:?} of virtual time and {} events", state.fired_count));
         }
         state.now = at;
-        if !state.alive(event.owner) {
+        if !state.is_alive(event.owner) {
             // Release the lock first: dropping the event may run destructors that call back into the world.
             drop(state);
             drop(event);
@@ -256,7 +256,7 @@ impl World {
             && state.nodes[node].paused_until > at
         {
             let until = state.nodes[node].paused_until;
-            state.push(until, event);
+            state.push_event(until, event);
             return Ok(None);
         }
         let owner = match event.owner {
@@ -267,25 +267,25 @@ impl World {
         state.trace.add(event.label, owner);
         state.trace.add("detail", event.detail);
         tracing::trace!(?at, label = event.label, owner, detail = event.detail, "event");
-        Ok(Some(event.fire))
+        Ok(Some(event.callback))
     }
 }
 
 impl State {
-    fn push(&mut self, at: Duration, event: Event) {
+    fn push_event(&mut self, at: Duration, event: Event) {
         self.sequence += 1;
         let tie = self.schedule_rng.random();
         self.events.insert((at, tie, self.sequence), event);
     }
-    fn alive(&self, owner: Owner) -> bool {
+    fn is_alive(&self, owner: Owner) -> bool {
         match owner {
             Owner::Harness => true,
-            Owner::Node(node, incarnation) => self.nodes[node].up && self.nodes[node].life == incarnation,
+            Owner::Node(node, incarnation) => self.nodes[node].is_up && self.nodes[node].incarnation == incarnation,
         }
     }
 }
 
-fn stream(seed: u64, name: &str) -> ChaCha8Rng {
+fn named_rng(seed: u64, name: &str) -> ChaCha8Rng {
     let mut trace = Trace::default();
     trace.add_bytes(name.as_bytes());
     ChaCha8Rng::seed_from_u64(seed ^ trace.hash().rotate_left(17))

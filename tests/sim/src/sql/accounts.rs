@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use catalog::error::{SqlError, SqlState};
 
-use super::{Connection, SqlClient, connection::is_unknown};
+use super::{Connection, SqlClient, connection::is_commit_unknown};
 use crate::{
     check::ledger::Transfer,
     workload::bank::{ACCOUNTS, Accounts, BankContents, COUNTERS, INITIAL, Outcome, Pause, TABLES},
@@ -21,14 +21,14 @@ use crate::{
 /// The SQL statements of the bank workload for one of its three tables.
 struct Statements {
     create: &'static str,
-    open: &'static str,
-    pay: &'static str,
-    earn: &'static str,
-    record: &'static str,
+    open_account: &'static str,
+    debit: &'static str,
+    credit: &'static str,
+    insert_transfer: &'static str,
     increment: &'static str,
-    balances: &'static str,
-    records: &'static str,
-    counters: &'static str,
+    select_balances: &'static str,
+    select_transfers: &'static str,
+    select_counters: &'static str,
 }
 
 macro_rules! statements {
@@ -38,16 +38,16 @@ macro_rules! statements {
                 "CREATE TABLE IF NOT EXISTS ", $table,
                 " (kind int, id bigint, value bigint NOT NULL, payer bigint, payee bigint, PRIMARY KEY (kind, id))"
             ),
-            open: concat!("INSERT INTO ", $table, " (kind, id, value) VALUES ($1, $2, $3)"),
-            pay: concat!(
+            open_account: concat!("INSERT INTO ", $table, " (kind, id, value) VALUES ($1, $2, $3)"),
+            debit: concat!(
                 "UPDATE ", $table, " SET value = value - $1 WHERE kind = 1 AND id = $2 AND value >= $1 RETURNING value"
             ),
-            earn: concat!("UPDATE ", $table, " SET value = value + $1 WHERE kind = 1 AND id = $2"),
-            record: concat!("INSERT INTO ", $table, " VALUES (2, $1, $2, $3, $4)"),
+            credit: concat!("UPDATE ", $table, " SET value = value + $1 WHERE kind = 1 AND id = $2"),
+            insert_transfer: concat!("INSERT INTO ", $table, " VALUES (2, $1, $2, $3, $4)"),
             increment: concat!("UPDATE ", $table, " SET value = value + 1 WHERE kind = 3 AND id = $1 RETURNING value"),
-            balances: concat!("SELECT id, value FROM ", $table, " WHERE kind = 1"),
-            records: concat!("SELECT id, payer, payee, value FROM ", $table, " WHERE kind = 2 ORDER BY id"),
-            counters: concat!("SELECT id, value FROM ", $table, " WHERE kind = 3"),
+            select_balances: concat!("SELECT id, value FROM ", $table, " WHERE kind = 1"),
+            select_transfers: concat!("SELECT id, payer, payee, value FROM ", $table, " WHERE kind = 2 ORDER BY id"),
+            select_counters: concat!("SELECT id, value FROM ", $table, " WHERE kind = 3"),
         }),*]
     };
 }
@@ -56,7 +56,7 @@ const BANK: [Statements; TABLES as usize] = statements!("bank_0", "bank_1", "ban
 const ACCOUNT: i64 = 1;
 const COUNTER: i64 = 3;
 
-fn of(id: u64) -> &'static Statements {
+fn statements_for(id: u64) -> &'static Statements {
     &BANK[(id % TABLES) as usize]
 }
 
@@ -64,13 +64,13 @@ fn of(id: u64) -> &'static Statements {
 type TransferResult = Result<Option<()>, SqlError>;
 
 impl Connection {
-    async fn open_bank(&mut self) -> Result<(), SqlError> {
+    async fn create_accounts(&mut self) -> Result<(), SqlError> {
         for statements in &BANK {
             self.query(statements.create).await?;
         }
         let accounts = (0..ACCOUNTS).map(|id| (ACCOUNT, id, INITIAL));
         for (kind, id, value) in accounts.chain((0..COUNTERS).map(|id| (COUNTER, id, 0))) {
-            match self.run(of(id).open, &[kind, id as i64, value as i64]).await {
+            match self.run(statements_for(id).open_account, &[kind, id as i64, value as i64]).await {
                 // An earlier attempt has already inserted this row.
                 Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => {}
                 other => drop(other?),
@@ -79,27 +79,27 @@ impl Connection {
         Ok(())
     }
 
-    async fn pay(&mut self, id: u64, transfer: Transfer) -> TransferResult {
+    async fn run_transfer_statements(&mut self, id: u64, transfer: Transfer) -> TransferResult {
         let Transfer { from, to, amount } = transfer;
         self.query("BEGIN").await?;
-        let paid = self.run(of(from).pay, &[amount as i64, from as i64]).await?;
+        let paid = self.run(statements_for(from).debit, &[amount as i64, from as i64]).await?;
         if paid.rows.is_empty() {
             return Ok(None);
         }
         // Alternate between a prepared statement and plain text with the values inlined.
         match id % 2 {
-            0 => self.run(of(to).earn, &[amount as i64, to as i64]).await?,
+            0 => self.run(statements_for(to).credit, &[amount as i64, to as i64]).await?,
             _ => {
-                let text = of(to).earn.replace("$1", &amount.to_string()).replace("$2", &to.to_string());
+                let text = statements_for(to).credit.replace("$1", &amount.to_string()).replace("$2", &to.to_string());
                 self.query(&text).await?
             }
         };
-        self.run(of(from).record, &[id as i64, amount as i64, from as i64, to as i64]).await?;
+        self.run(statements_for(from).insert_transfer, &[id as i64, amount as i64, from as i64, to as i64]).await?;
         Ok(Some(()))
     }
 
     async fn transfer(&mut self, id: u64, transfer: Transfer) -> TransferResult {
-        let moved = self.pay(id, transfer).await;
+        let moved = self.run_transfer_statements(id, transfer).await;
         match moved {
             Ok(Some(())) => self.commit().await.map(Some),
             other => {
@@ -110,7 +110,11 @@ impl Connection {
     }
 
     /// Runs the `queries` queries on all tables in one snapshot, beginning with table `first`.
-    async fn snapshot(&mut self, first: u64, queries: &[fn(&Statements) -> &'static str]) -> Result<Tables, SqlError> {
+    async fn read_bank_snapshot(
+        &mut self,
+        first: u64,
+        queries: &[fn(&Statements) -> &'static str],
+    ) -> Result<QueryResults, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let rows = self.read_tables(first, queries).await;
         self.query("ROLLBACK").await?;
@@ -121,12 +125,12 @@ impl Connection {
         &mut self,
         first: u64,
         queries: &[fn(&Statements) -> &'static str],
-    ) -> Result<Tables, SqlError> {
+    ) -> Result<QueryResults, SqlError> {
         let mut all = Vec::with_capacity(queries.len());
         for statement in queries {
             let mut rows = Vec::new();
             for table in 0..TABLES {
-                rows.extend(self.run(statement(of(first + table)), &[]).await?.rows);
+                rows.extend(self.run(statement(statements_for(first + table)), &[]).await?.rows);
             }
             all.push(rows);
         }
@@ -135,20 +139,20 @@ impl Connection {
 }
 
 /// The results of several queries: for each query, its rows from all of the bank's tables.
-type Tables = Vec<Vec<Vec<i64>>>;
+type QueryResults = Vec<Vec<Vec<i64>>>;
 
-fn pairs(rows: &[Vec<i64>]) -> BTreeMap<u64, u64> {
+fn rows_to_map(rows: &[Vec<i64>]) -> BTreeMap<u64, u64> {
     rows.iter().map(|row| (row[0] as u64, row[1] as u64)).collect()
 }
 
-fn transfers(rows: &[Vec<i64>]) -> BTreeMap<u64, Transfer> {
+fn rows_to_transfers(rows: &[Vec<i64>]) -> BTreeMap<u64, Transfer> {
     let transfer = |row: &Vec<i64>| Transfer { from: row[1] as u64, to: row[2] as u64, amount: row[3] as u64 };
     rows.iter().map(|row| (row[0] as u64, transfer(row))).collect()
 }
 
-fn failed<T>(error: &SqlError) -> Outcome<T> {
+fn error_outcome<T>(error: &SqlError) -> Outcome<T> {
     match error {
-        error if is_unknown(error) => Outcome::Unknown,
+        error if is_commit_unknown(error) => Outcome::Unknown,
         error if error.is_retryable() => Outcome::Conflict,
         _ => Outcome::Refused,
     }
@@ -158,7 +162,7 @@ fn failed<T>(error: &SqlError) -> Outcome<T> {
 impl Accounts for SqlClient {
     async fn open(&mut self) -> Result<(), String> {
         let opened = match self.connection() {
-            Ok(connection) => connection.open_bank().await,
+            Ok(connection) => connection.create_accounts().await,
             Err(error) => Err(error),
         };
         opened.map_err(|error| error.to_string())
@@ -172,18 +176,18 @@ impl Accounts for SqlClient {
         match moved {
             Ok(Some(())) => Outcome::Done(()),
             Ok(None) => Outcome::Refused,
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 
     async fn balances(&mut self, first: u64, _: Pause) -> Option<BTreeMap<u64, u64>> {
-        let read = self.connection().ok()?.snapshot(first, &[|table| table.balances]).await;
-        read.ok().map(|tables| pairs(&tables[0]))
+        let read = self.connection().ok()?.read_bank_snapshot(first, &[|table| table.select_balances]).await;
+        read.ok().map(|tables| rows_to_map(&tables[0]))
     }
 
     async fn increment(&mut self, counter: u64) -> Outcome<u64> {
         let increased = match self.connection() {
-            Ok(connection) => connection.run(of(counter).increment, &[counter as i64]).await,
+            Ok(connection) => connection.run(statements_for(counter).increment, &[counter as i64]).await,
             Err(error) => Err(error),
         };
         match increased {
@@ -194,15 +198,15 @@ impl Accounts for SqlClient {
                     Outcome::Refused
                 }
             },
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 
     async fn books(&mut self) -> Result<BankContents, String> {
         let connection = self.connection().map_err(|error| error.to_string())?;
         let queries: [fn(&Statements) -> &'static str; 3] =
-            [|table| table.balances, |table| table.records, |table| table.counters];
-        let tables = connection.snapshot(0, &queries).await.map_err(|error| error.to_string())?;
-        Ok((pairs(&tables[0]), transfers(&tables[1]), pairs(&tables[2])))
+            [|table| table.select_balances, |table| table.select_transfers, |table| table.select_counters];
+        let tables = connection.read_bank_snapshot(0, &queries).await.map_err(|error| error.to_string())?;
+        Ok((rows_to_map(&tables[0]), rows_to_transfers(&tables[1]), rows_to_map(&tables[2])))
     }
 }

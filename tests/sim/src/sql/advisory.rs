@@ -35,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The advisory lock workload, with the sessions that currently hold a lock.
 #[derive(Default)]
 pub struct AdvisoryLocks {
-    inside: Mutex<Vec<LockHolder>>,
+    holders: Mutex<Vec<LockHolder>>,
 }
 
 /// A session that believes it holds a lock.
@@ -45,20 +45,20 @@ struct LockHolder {
     locks: Arc<SessionAdvisoryLocks>,
     /// Shows whether the holder is still alive. The strong reference is in the session's task, which a node crash
     /// drops.
-    life: Weak<()>,
+    liveness: Weak<()>,
 }
 
 impl LockHolder {
     /// Returns whether the session may still act as the lock's holder.
-    fn believes(&self) -> bool {
-        self.life.strong_count() > 0 && !self.locks.are_lost()
+    fn may_hold_lock(&self) -> bool {
+        self.liveness.strong_count() > 0 && !self.locks.are_lost()
     }
 }
 
 impl AdvisoryLocks {
     /// Records that a session has acquired an advisory lock. Fails the simulation if another session believes that it
     /// holds a conflicting lock.
-    fn enter(
+    fn record_acquire(
         &self,
         world: &World,
         liveness: &Arc<()>,
@@ -66,22 +66,22 @@ impl AdvisoryLocks {
         name: i64,
         locks: &Arc<SessionAdvisoryLocks>,
     ) {
-        let mut inside = self.inside.lock();
-        inside.retain(|other| other.life.strong_count() > 0);
+        let mut inside = self.holders.lock();
+        inside.retain(|other| other.liveness.strong_count() > 0);
         let against = |other: &&LockHolder| other.name == name && !(other.shared && request.shared);
-        if inside.iter().filter(against).any(LockHolder::believes) {
+        if inside.iter().filter(against).any(LockHolder::may_hold_lock) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
         let (locks, liveness) = (Arc::clone(locks), Arc::downgrade(liveness));
-        inside.push(LockHolder { name, shared: request.shared, locks, life: liveness });
+        inside.push(LockHolder { name, shared: request.shared, locks, liveness });
     }
 
-    fn leave(&self, liveness: &Arc<()>) {
+    fn record_release(&self, liveness: &Arc<()>) {
         let liveness = Arc::downgrade(liveness);
-        self.inside.lock().retain(|other| !other.life.ptr_eq(&liveness));
+        self.holders.lock().retain(|other| !other.liveness.ptr_eq(&liveness));
     }
 
-    async fn hold(
+    async fn acquire_and_hold(
         &self,
         connection: &mut Connection,
         environment: &mut SessionEnvironment,
@@ -97,14 +97,14 @@ impl AdvisoryLocks {
             return Ok("advisory locks of somebody else");
         }
         let liveness = Arc::new(());
-        self.enter(&environment.world, &liveness, &request, name, &locks);
+        self.record_acquire(&environment.world, &liveness, &request, name, &locks);
         let hold_time = match environment.rng.random_bool(0.5) {
             true => HELD_LONG,
             false => environment.rng.random_range(Duration::ZERO..HELD_MAX),
         };
         environment.world.sleep(environment.owner, hold_time).await;
         let still_held = locks.check();
-        self.leave(&liveness);
+        self.record_release(&liveness);
         still_held?;
         if !locks.unlock(request.name, request.shared).await {
             environment.world.fail(format!("advisory lock {name} was not held by its holder"));
@@ -127,7 +127,7 @@ impl SessionActions for AdvisoryLocks {
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
         let done = match client.connection() {
-            Ok(connection) => self.hold(connection, environment).await,
+            Ok(connection) => self.acquire_and_hold(connection, environment).await,
             Err(error) => Err(error),
         };
         if done.as_ref().is_err_and(|error| error.sqlstate != SqlState::LOCK_NOT_AVAILABLE) {

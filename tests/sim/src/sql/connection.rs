@@ -82,7 +82,7 @@ impl SqlClient {
             let session = self.sql_node.connect_local(startup)?;
             let (client, world) = (self.client.clone(), self.world.clone());
             let prepared = BTreeMap::new();
-            self.connection = Some(Box::new(Connection { session, client, world, prepared, warned: false }));
+            self.connection = Some(Box::new(Connection { session, client, world, prepared, had_warning: false }));
         }
         Ok(self.connection.as_mut().expect("made just now"))
     }
@@ -96,7 +96,7 @@ pub struct Connection {
     /// Names of prepared statements by their text.
     prepared: BTreeMap<&'static str, String>,
     /// Whether the last statement returned a warning or a notice.
-    warned: bool,
+    had_warning: bool,
 }
 
 impl Connection {
@@ -118,14 +118,14 @@ impl Connection {
 
     /// Runs `sql` with the simple query protocol.
     pub async fn query(&mut self, sql: &str) -> Result<Answer, SqlError> {
-        self.warned = false;
+        self.had_warning = false;
         self.session.simple(sql).await?;
-        self.drain().await
+        self.read_results().await
     }
 
     /// Runs a statement with Bind, Execute and Sync. It is prepared on first use.
     pub async fn run(&mut self, sql: &'static str, params: &[i64]) -> Result<Answer, SqlError> {
-        self.warned = false;
+        self.had_warning = false;
         let answer = self.execute(sql, params).await;
         // Send Sync even after an error, because it is Sync that rolls back a failed implicit transaction.
         let synced = self.session.sync().await;
@@ -146,10 +146,10 @@ impl Connection {
         let params = params.iter().map(|param| Some(Bytes::from(param.to_string()))).collect();
         self.session.bind("", &name, &[Format::Text], params, &[Format::Binary]).await?;
         self.session.execute("", 0, true).await?;
-        self.drain().await
+        self.read_results().await
     }
 
-    async fn drain(&mut self) -> Result<Answer, SqlError> {
+    async fn read_results(&mut self) -> Result<Answer, SqlError> {
         let mut answer = Answer::default();
         while let Some(step) = self.session.next().await? {
             match step {
@@ -166,13 +166,13 @@ impl Connection {
                 _ => {}
             }
         }
-        self.warned = !self.session.take_notices().is_empty();
+        self.had_warning = !self.session.take_notices().is_empty();
         Ok(answer)
     }
 
     /// Returns whether the last statement returned a warning or a notice.
     pub fn was_warned(&self) -> bool {
-        self.warned
+        self.had_warning
     }
 
     /// Runs COMMIT. Fails with 40001 if the server rolled the transaction back instead.
@@ -193,6 +193,6 @@ impl Connection {
 }
 
 /// Returns whether `error` means that the outcome of the commit is unknown.
-pub(super) fn is_unknown(error: &SqlError) -> bool {
+pub(super) fn is_commit_unknown(error: &SqlError) -> bool {
     error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN || error.sqlstate.0 == "08007"
 }

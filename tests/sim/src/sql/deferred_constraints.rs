@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 use catalog::error::SqlError;
 use rand::Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of rows. `VALUES`, the number of possible values, is only slightly larger, so some values are always free
@@ -34,19 +34,19 @@ const LOCK: &str = "SELECT v FROM seat WHERE id = $1 FOR UPDATE";
 pub struct DeferredConstraintWorkload;
 
 /// A statement with its parameters.
-type Step = (&'static str, Vec<i64>);
+type BoundStatement = (&'static str, Vec<i64>);
 
 /// The next action of a session.
 enum Action {
     /// One autocommit statement, with the name under which the coverage report counts it.
-    One(&'static str, Step),
+    One(&'static str, BoundStatement),
     /// Several statements in one transaction: a name for the coverage report, the BEGIN statement, and the steps.
-    Many(&'static str, &'static str, Vec<Step>),
+    Many(&'static str, &'static str, Vec<BoundStatement>),
     /// Reads all rows and checks for duplicates.
     Look,
 }
 
-fn next(rng: &mut impl Rng) -> Action {
+fn random_action(rng: &mut impl Rng) -> Action {
     let [a, b] = [0; 2].map(|_| rng.random_range(0..ROWS));
     let [x, y, z] = [0; 3].map(|_| rng.random_range(0..VALUES));
     let column = rng.random_range(0..MOVE.len());
@@ -74,7 +74,12 @@ fn next(rng: &mut impl Rng) -> Action {
 }
 
 impl Connection {
-    async fn seats_changed(&mut self, mode: &str, steps: &[Step], put_off: bool) -> Result<(), SqlError> {
+    async fn begin_and_change_seats(
+        &mut self,
+        mode: &str,
+        steps: &[BoundStatement],
+        put_off: bool,
+    ) -> Result<(), SqlError> {
         self.query(mode).await?;
         if put_off {
             self.query("SET CONSTRAINTS ALL DEFERRED").await?;
@@ -86,7 +91,7 @@ impl Connection {
     }
 
     /// Reads all rows in one snapshot, and describes a duplicate value, if there is one.
-    async fn shared_seat(&mut self) -> Result<Option<String>, SqlError> {
+    async fn find_duplicate_seat(&mut self) -> Result<Option<String>, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let rows = self.run(SEEN, &[0, ROWS]).await;
         self.query("ROLLBACK").await?;
@@ -99,14 +104,14 @@ impl Connection {
     }
 }
 
-async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
-    if let Some(shared) = client.connection()?.shared_seat().await? {
+async fn check_no_duplicates(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
+    if let Some(shared) = client.connection()?.find_duplicate_seat().await? {
         world.fail(shared);
     }
     Ok(())
 }
 
-async fn perform(
+async fn run_action(
     client: &mut SqlClient,
     environment: &mut SessionEnvironment,
     deed: Action,
@@ -119,7 +124,7 @@ async fn perform(
         }
         Action::Many(description, mode, steps) => {
             let connection = client.connection()?;
-            if let Err(error) = connection.seats_changed(mode, &steps, put_off).await {
+            if let Err(error) = connection.begin_and_change_seats(mode, &steps, put_off).await {
                 connection.give_up().await;
                 return Err(error);
             }
@@ -127,7 +132,7 @@ async fn perform(
             connection.commit().await?;
             Ok(description)
         }
-        Action::Look => look(client, &environment.world).await.map(|()| "seats seen"),
+        Action::Look => check_no_duplicates(client, &environment.world).await.map(|()| "seats seen"),
     }
 }
 
@@ -143,8 +148,8 @@ impl SessionActions for DeferredConstraintWorkload {
         client: &mut SqlClient,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let deed = next(&mut environment.rng);
-        perform(client, environment, deed).await
+        let deed = random_action(&mut environment.rng);
+        run_action(client, environment, deed).await
     }
 
     fn refusal(error: &SqlError) -> &'static str {
@@ -152,14 +157,14 @@ impl SessionActions for DeferredConstraintWorkload {
         match error.sqlstate {
             catalog::error::SqlState::UNIQUE_VIOLATION if shared => "shared values refused",
             catalog::error::SqlState::DEADLOCK_DETECTED => "deadlocks",
-            _ if is_unknown(error) => "commits of unknown outcome",
+            _ if is_commit_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "seats in conflict",
             _ => "seats refused",
         }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        look(client, world).await?;
+        check_no_duplicates(client, world).await?;
         // Check that no row lock has leaked. Every row must be lockable, even one that a crashed session had locked.
         for id in 0..ROWS {
             client.connection()?.run(LOCK, &[id]).await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use catalog::error::SqlError;
 use rand::Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of bookings, of rooms, and of the hours at which a booking may begin. Sessions often compete for an hour.
@@ -41,7 +41,7 @@ impl Connection {
 }
 
 /// Reads all bookings in one snapshot, and fails the run if two of them overlap.
-async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
+async fn check_no_overlap(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
     let rows = client.connection()?.run(SEEN, &[0, BOOKINGS]).await?.rows;
     for (at, one) in rows.iter().enumerate() {
         if rows[..at].iter().any(|other| one[1] == other[1] && one[2] < other[3] && other[2] < one[3]) {
@@ -82,7 +82,7 @@ impl SessionActions for ExclusionWorkload {
                 environment.world.sleep(environment.owner, thought).await;
                 connection.commit().await.map(|_| "bookings written in transactions")
             }
-            _ => look(client, &environment.world).await.map(|()| "bookings seen"),
+            _ => check_no_overlap(client, &environment.world).await.map(|()| "bookings seen"),
         }
     }
 
@@ -90,13 +90,13 @@ impl SessionActions for ExclusionWorkload {
         match error.sqlstate {
             catalog::error::SqlState::EXCLUSION_VIOLATION => "overlaps refused",
             catalog::error::SqlState::DEADLOCK_DETECTED => "deadlocks",
-            _ if is_unknown(error) => "commits of unknown outcome",
+            _ if is_commit_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "bookings in conflict",
             _ => "bookings refused",
         }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        look(client, world).await.map(Ok)
+        check_no_overlap(client, world).await.map(Ok)
     }
 }

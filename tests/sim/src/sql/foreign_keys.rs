@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, time::Duration};
 use catalog::error::{SqlError, SqlState};
 use rand::Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of parent keys; small, so that they are contended.
@@ -39,20 +39,20 @@ const PARENTS_SEEN: &str = "SELECT id FROM parent WHERE id >= $1 AND id < $2";
 /// The name and the SQL statements of one of the child tables, which reference the table `parent`.
 struct Statements {
     name: &'static str,
-    add: &'static str,
-    change: &'static str,
-    drop: &'static str,
-    seen: &'static str,
+    insert: &'static str,
+    update: &'static str,
+    delete: &'static str,
+    select: &'static str,
 }
 
 macro_rules! statements {
     ($($table:literal),*) => {
         [$(Statements {
             name: $table,
-            add: concat!("INSERT INTO ", $table, " VALUES ($1, $2)"),
-            change: concat!("UPDATE ", $table, " SET parent = $2 WHERE id = $1"),
-            drop: concat!("DELETE FROM ", $table, " WHERE id = $1"),
-            seen: concat!("SELECT id, parent FROM ", $table, " WHERE id >= $1 AND id < $2"),
+            insert: concat!("INSERT INTO ", $table, " VALUES ($1, $2)"),
+            update: concat!("UPDATE ", $table, " SET parent = $2 WHERE id = $1"),
+            delete: concat!("DELETE FROM ", $table, " WHERE id = $1"),
+            select: concat!("SELECT id, parent FROM ", $table, " WHERE id >= $1 AND id < $2"),
         }),*]
     };
 }
@@ -78,7 +78,7 @@ enum Action {
     Look,
 }
 
-fn next(rng: &mut impl Rng) -> Action {
+fn random_action(rng: &mut impl Rng) -> Action {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
     // For half of the parent rows, put most children into the table with ON DELETE CASCADE. Deleting such a parent
     // usually succeeds, and so can race with the insert of a new child.
@@ -86,13 +86,13 @@ fn next(rng: &mut impl Rng) -> Action {
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
     match rng.random_range(0..40) {
-        0..5 => Action::One("children added", table.add, [child, parent], 2),
+        0..5 => Action::One("children added", table.insert, [child, parent], 2),
         5..11 => {
-            let touch = if rng.random() { (TOUCH_PARENT, [parent, 0], 1) } else { (table.drop, [child + 1, 0], 1) };
-            Action::Many("children added in transactions", [(table.add, [child, parent], 2), touch])
+            let touch = if rng.random() { (TOUCH_PARENT, [parent, 0], 1) } else { (table.delete, [child + 1, 0], 1) };
+            Action::Many("children added in transactions", [(table.insert, [child, parent], 2), touch])
         }
-        11..14 => Action::One("children given to others", table.change, [child, parent], 2),
-        14..18 => Action::One("children removed", table.drop, [child, 0], 1),
+        11..14 => Action::One("children given to others", table.update, [child, parent], 2),
+        14..18 => Action::One("children removed", table.delete, [child, 0], 1),
         18..23 => Action::One("parents removed", DROP_PARENT, [parent, 0], 1),
         23..26 => {
             let removed = [(DROP_PARENT, [parent, 0], 1), (TOUCH_PARENT, [other, 0], 1)];
@@ -100,7 +100,7 @@ fn next(rng: &mut impl Rng) -> Action {
         }
         26..32 => Action::One("parents added", ADD_PARENT, [parent, 0], 1),
         32..34 => {
-            let first = (CHILD[LATE].add, [child, parent], 2);
+            let first = (CHILD[LATE].insert, [child, parent], 2);
             Action::Many("children before their parents", [first, (ADD_PARENT, [parent, 0], 1)])
         }
         34 if rng.random_bool(0.2) => Action::Truncate,
@@ -109,7 +109,7 @@ fn next(rng: &mut impl Rng) -> Action {
 }
 
 impl Connection {
-    async fn make_family(&mut self) -> Result<(), SqlError> {
+    async fn create_tables(&mut self) -> Result<(), SqlError> {
         for statement in CREATE {
             self.query(statement).await?;
         }
@@ -123,12 +123,12 @@ impl Connection {
         Ok(())
     }
 
-    async fn many(
+    async fn run_and_commit(
         &mut self,
         statements: &[(&'static str, [i64; 2], usize)],
         thought: impl Future<Output = ()>,
     ) -> Result<(), SqlError> {
-        let done = self.many_open(statements).await;
+        let done = self.begin_and_run(statements).await;
         if done.is_err() {
             self.give_up().await;
             return done;
@@ -137,7 +137,7 @@ impl Connection {
         self.commit().await
     }
 
-    async fn many_open(&mut self, statements: &[(&'static str, [i64; 2], usize)]) -> Result<(), SqlError> {
+    async fn begin_and_run(&mut self, statements: &[(&'static str, [i64; 2], usize)]) -> Result<(), SqlError> {
         self.query("BEGIN").await?;
         for (statement, params, count) in statements {
             self.run(statement, &params[..*count]).await?;
@@ -146,18 +146,18 @@ impl Connection {
     }
 
     /// Reads all tables in one snapshot, and describes a child without its parent, if there is one.
-    async fn orphan(&mut self) -> Result<Option<String>, SqlError> {
+    async fn find_orphan(&mut self) -> Result<Option<String>, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-        let found = self.orphan_open().await;
+        let found = self.find_orphan_in_txn().await;
         self.query("ROLLBACK").await?;
         found
     }
 
-    async fn orphan_open(&mut self) -> Result<Option<String>, SqlError> {
+    async fn find_orphan_in_txn(&mut self) -> Result<Option<String>, SqlError> {
         let parents = self.run(PARENTS_SEEN, &[0, PARENTS]).await?.rows;
         let parents: BTreeSet<i64> = parents.iter().map(|row| row[0]).collect();
         for table in &CHILD {
-            let rows = self.run(table.seen, &[0, CHILDREN + 1]).await?.rows;
+            let rows = self.run(table.select, &[0, CHILDREN + 1]).await?.rows;
             if let Some(row) = rows.iter().find(|row| !parents.contains(&row[1])) {
                 return Ok(Some(format!("{} {} has no parent {}; there are {parents:?}", table.name, row[0], row[1])));
             }
@@ -173,14 +173,14 @@ impl Connection {
     }
 }
 
-async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
-    if let Some(orphan) = client.connection()?.orphan().await? {
+async fn check_no_orphans(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
+    if let Some(orphan) = client.connection()?.find_orphan().await? {
         world.fail(orphan);
     }
     Ok(())
 }
 
-async fn perform(
+async fn run_action(
     client: &mut SqlClient,
     environment: &mut SessionEnvironment,
     deed: Action,
@@ -192,11 +192,14 @@ async fn perform(
             Ok(description)
         }
         Action::Many(description, statements) => {
-            client.connection()?.many(&statements, environment.world.sleep(environment.owner, thought)).await?;
+            client
+                .connection()?
+                .run_and_commit(&statements, environment.world.sleep(environment.owner, thought))
+                .await?;
             Ok(description)
         }
         Action::Truncate => client.connection()?.query("TRUNCATE kid").await.map(|_| "kids truncated"),
-        Action::Look => look(client, &environment.world).await.map(|()| "families seen"),
+        Action::Look => check_no_orphans(client, &environment.world).await.map(|()| "families seen"),
     }
 }
 
@@ -204,7 +207,7 @@ impl SessionActions for ForeignKeyWorkload {
     const PAUSE_MAX: Duration = Duration::from_millis(120);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
-        client.connection()?.make_family().await
+        client.connection()?.create_tables().await
     }
 
     async fn perform(
@@ -212,8 +215,8 @@ impl SessionActions for ForeignKeyWorkload {
         client: &mut SqlClient,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let deed = next(&mut environment.rng);
-        perform(client, environment, deed).await
+        let deed = random_action(&mut environment.rng);
+        run_action(client, environment, deed).await
     }
 
     fn refusal(error: &SqlError) -> &'static str {
@@ -221,14 +224,14 @@ impl SessionActions for ForeignKeyWorkload {
             SqlState::FOREIGN_KEY_VIOLATION if error.message.starts_with("insert") => "orphans refused",
             SqlState::FOREIGN_KEY_VIOLATION => "parents kept by their children",
             SqlState::DEADLOCK_DETECTED => "deadlocks",
-            _ if is_unknown(error) => "commits of unknown outcome",
+            _ if is_commit_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "family transactions in conflict",
             _ => "family transactions refused",
         }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        look(client, world).await?;
+        check_no_orphans(client, world).await?;
         // Check that no row lock has leaked. Every parent row must be lockable, even one that a crashed session had
         // locked.
         client.connection()?.lock_parents().await.map(Ok)

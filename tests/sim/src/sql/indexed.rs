@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{
     cluster::nodes::HASTY_GC,
     runtime::{Owner, World},
@@ -99,7 +99,7 @@ pub struct IndexWorkload {
 
 impl Connection {
     async fn write_items(&mut self, writes: &[Write], thought: impl Future<Output = ()>) -> Result<(), SqlError> {
-        let written = self.write_open(writes).await;
+        let written = self.begin_and_write(writes).await;
         thought.await;
         if written.is_err() {
             self.give_up().await;
@@ -108,7 +108,7 @@ impl Connection {
         self.commit().await
     }
 
-    async fn write_open(&mut self, writes: &[Write]) -> Result<(), SqlError> {
+    async fn begin_and_write(&mut self, writes: &[Write]) -> Result<(), SqlError> {
         self.query("BEGIN").await?;
         for (statement, params, count) in writes {
             self.run(statement, &params[..*count]).await?;
@@ -116,9 +116,9 @@ impl Connection {
         Ok(())
     }
 
-    async fn build(&mut self, way: RebuildMethod) -> Result<(), SqlError> {
+    async fn rebuild_index(&mut self, way: RebuildMethod) -> Result<(), SqlError> {
         if way == RebuildMethod::Together {
-            let built = self.build_open().await;
+            let built = self.begin_and_rebuild().await;
             if built.is_err() {
                 self.give_up().await;
                 return built;
@@ -129,7 +129,7 @@ impl Connection {
         self.query(if way == RebuildMethod::Apart { INDEX } else { INDEX_CONCURRENTLY }).await.map(|_| ())
     }
 
-    async fn build_open(&mut self) -> Result<(), SqlError> {
+    async fn begin_and_rebuild(&mut self) -> Result<(), SqlError> {
         for statement in ["BEGIN", NO_INDEX, INDEX] {
             self.query(statement).await?;
         }
@@ -137,7 +137,7 @@ impl Connection {
     }
 
     /// Reads all rows of the table `item` twice in one snapshot: by primary key, and through the secondary index.
-    async fn items(&mut self) -> Result<[Items; 2], SqlError> {
+    async fn read_by_key_and_index(&mut self) -> Result<[Items; 2], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let seen = async {
             let by_key = self.run(BY_KEY, &[0, ITEMS]).await?.rows;
@@ -150,8 +150,8 @@ impl Connection {
     }
 }
 
-async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
-    match client.connection()?.items().await {
+async fn check_index(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
+    match client.connection()?.read_by_key_and_index().await {
         Ok([by_key, by_index]) if by_key != by_index => {
             let (missing, wrong) = (by_key.difference(&by_index), by_index.difference(&by_key));
             let (missing, wrong): (Vec<_>, Vec<_>) = (missing.collect(), wrong.collect());
@@ -167,19 +167,19 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
 }
 
 impl IndexWorkload {
-    fn add(&self, rng: &mut ChaCha8Rng) -> Write {
-        (ADD, [rng.random_range(0..ITEMS), self.value()], 2)
+    fn random_insert(&self, rng: &mut ChaCha8Rng) -> Write {
+        (ADD, [rng.random_range(0..ITEMS), self.next_value()], 2)
     }
 
-    fn value(&self) -> i64 {
+    fn next_value(&self) -> i64 {
         self.last_value.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn write(&self, rng: &mut ChaCha8Rng) -> Write {
+    fn random_update_or_delete(&self, rng: &mut ChaCha8Rng) -> Write {
         let id = rng.random_range(0..ITEMS);
         match rng.random_bool(0.2) {
             true => (REMOVE, [id, 0], 1),
-            false => (CHANGE, [id, self.value()], 2),
+            false => (CHANGE, [id, self.next_value()], 2),
         }
     }
 
@@ -201,7 +201,7 @@ impl SessionActions for IndexWorkload {
         for statement in CREATE {
             client.connection()?.query(statement).await?;
         }
-        look(client, &world).await
+        check_index(client, &world).await
     }
 
     async fn perform(
@@ -212,26 +212,27 @@ impl SessionActions for IndexWorkload {
         if self.is_time_to_build(environment.world.now()) {
             let way = WAYS[environment.rng.random_range(0..WAYS.len())];
             tracing::debug!(now = ?environment.world.now(), owner = ?environment.owner, ?way, "builds");
-            let built = client.connection()?.build(way).await;
+            let built = client.connection()?.rebuild_index(way).await;
             *self.next_build.lock() = environment.world.now() + environment.rng.random_range(BUILD_PAUSE);
             built?;
             return Ok(if way == RebuildMethod::Concurrently { "indexes built concurrently" } else { "indexes built" });
         }
         match environment.rng.random_range(0..24) {
-            0..8 => look(client, &environment.world).await.map(|()| "looks by key and by index"),
+            0..8 => check_index(client, &environment.world).await.map(|()| "looks by key and by index"),
             8..12 => {
                 let (statement, params, count) = match environment.rng.random_bool(0.3) {
-                    true => self.add(&mut environment.rng),
-                    false => self.write(&mut environment.rng),
+                    true => self.random_insert(&mut environment.rng),
+                    false => self.random_update_or_delete(&mut environment.rng),
                 };
                 client.connection()?.run(statement, &params[..count]).await?;
                 Ok("items written")
             }
             _ => {
-                let mut writes: Vec<Write> =
-                    (0..environment.rng.random_range(1..=3)).map(|_| self.write(&mut environment.rng)).collect();
+                let mut writes: Vec<Write> = (0..environment.rng.random_range(1..=3))
+                    .map(|_| self.random_update_or_delete(&mut environment.rng))
+                    .collect();
                 // Replace one item by a delete and an insert, which works whether or not it exists.
-                let (_, new, _) = self.add(&mut environment.rng);
+                let (_, new, _) = self.random_insert(&mut environment.rng);
                 writes.extend([(REMOVE, [new[0], 0], 1), (ADD, new, 2)]);
                 let long = environment.rng.random_bool(0.015);
                 let thought = if long { LONG_THOUGHT } else { Duration::ZERO..THOUGHT_MAX };
@@ -246,7 +247,7 @@ impl SessionActions for IndexWorkload {
         match error.sqlstate {
             SqlState::DEADLOCK_DETECTED => "deadlocks",
             SqlState::UNIQUE_VIOLATION => "items that were there",
-            _ if is_unknown(error) => "commits of unknown outcome",
+            _ if is_commit_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "refused for a change of the schema",
             _ => "refused",
         }
@@ -255,6 +256,6 @@ impl SessionActions for IndexWorkload {
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         // Wait until the last long transactions have ended.
         world.sleep(Owner::Harness, LONG_THOUGHT.end).await;
-        look(client, world).await.map(Ok)
+        check_index(client, world).await.map(Ok)
     }
 }

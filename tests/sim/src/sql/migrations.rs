@@ -18,7 +18,7 @@ use catalog::error::{SqlError, SqlState};
 use parking_lot::Mutex;
 use rand::{Rng, seq::IteratorRandom};
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The maximum time that a writer's transaction stays open.
@@ -49,16 +49,16 @@ const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UP
 #[derive(Default)]
 struct WorkloadState {
     /// A counter for unique keys and names.
-    next: i64,
+    counter: i64,
     /// For each row, the values that its amount may have (`None`: the row is absent). A write of unknown outcome leaves
     /// two possibilities, and that row is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
     /// The columns whose ADD COLUMN was acknowledged, and which every node must therefore know. The number 7 stands for
     /// the column `c7`, whose default is 7.
-    columns: BTreeSet<i64>,
+    added_columns: BTreeSet<i64>,
     /// Whether the role [`READER`] may read the table `g<number>`, by table number. A table has no entry while that is
     /// uncertain.
-    readers: BTreeMap<i64, bool>,
+    read_grants: BTreeMap<i64, bool>,
     partitions: i64,
 }
 
@@ -68,7 +68,7 @@ pub struct Migrations(Mutex<WorkloadState>);
 
 impl Connection {
     /// Runs statements as one transaction, which waits for `think` before its commit.
-    async fn block(&mut self, statements: &str, think: impl Future<Output = ()>) -> Result<(), SqlError> {
+    async fn run_in_transaction(&mut self, statements: &str, think: impl Future<Output = ()>) -> Result<(), SqlError> {
         if let Err(error) = self.query(&format!("BEGIN; {statements}")).await {
             self.give_up().await;
             return Err(error);
@@ -80,13 +80,13 @@ impl Connection {
     /// Runs DDL statements in one transaction. Returns `false` if the commit warned that some node may not have loaded
     /// the new schema yet.
     async fn migrate(&mut self, statements: &str) -> Result<bool, SqlError> {
-        self.block(statements, async {}).await.map(|()| !self.was_warned())
+        self.run_in_transaction(statements, async {}).await.map(|()| !self.was_warned())
     }
 
     /// Runs several queries in one REPEATABLE READ transaction, and returns the rows of each. Callers that read the
     /// table `ledger` must lock it first: a table that is rewritten after the snapshot was taken appears empty
     /// (PostgreSQL manual, 13.6).
-    async fn read_together<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
+    async fn read_in_snapshot<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {
             let mut all = [const { Vec::new() }; N];
@@ -102,10 +102,10 @@ impl Connection {
 }
 
 impl Migrations {
-    fn number(&self) -> i64 {
+    fn next_number(&self) -> i64 {
         let mut notes = self.0.lock();
-        notes.next += 1;
-        notes.next
+        notes.counter += 1;
+        notes.counter
     }
 
     async fn write(
@@ -113,7 +113,7 @@ impl Migrations {
         connection: &mut Connection,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let number = self.number();
+        let number = self.next_number();
         let (id, before, after) = {
             let rows = &mut self.0.lock().rows;
             let certain_row =
@@ -134,8 +134,8 @@ impl Migrations {
             _ => format!("UPDATE ledger SET amount = {number}, tag = {number} WHERE id = {id}"),
         };
         let think = environment.world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..THINK_MAX));
-        let done = connection.block(&statements, think).await;
-        if !done.as_ref().is_err_and(is_unknown) {
+        let done = connection.run_in_transaction(&statements, think).await;
+        if !done.as_ref().is_err_and(is_commit_unknown) {
             self.0.lock().rows.insert(id, vec![if done.is_ok() { after } else { before }]);
         }
         done.map(|()| "rows written")
@@ -146,11 +146,11 @@ impl Migrations {
         connection: &mut Connection,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let number = self.number();
+        let number = self.next_number();
         match environment.rng.random_range(0..8) {
             0 => {
                 if connection.migrate(&format!("ALTER TABLE ledger ADD c{number} bigint DEFAULT {number}")).await? {
-                    self.0.lock().columns.insert(number);
+                    self.0.lock().added_columns.insert(number);
                 }
                 Ok("columns added")
             }
@@ -170,7 +170,7 @@ impl Migrations {
     }
 
     async fn grant_or_revoke(&self, connection: &mut Connection, number: i64) -> Result<&'static str, SqlError> {
-        let granted = self.0.lock().readers.extract_if(.., |_, may_read| *may_read).next();
+        let granted = self.0.lock().read_grants.extract_if(.., |_, may_read| *may_read).next();
         let (table, statements) = match granted {
             Some((table, _)) => (table, format!("REVOKE SELECT ON g{table} FROM {READER}")),
             None => {
@@ -178,7 +178,7 @@ impl Migrations {
             }
         };
         if connection.migrate(&statements).await? {
-            self.0.lock().readers.insert(table, granted.is_none());
+            self.0.lock().read_grants.insert(table, granted.is_none());
         }
         Ok(if granted.is_some() { "privileges revoked" } else { "privileges granted" })
     }
@@ -199,13 +199,13 @@ impl Migrations {
         connection.migrate(&statements).await.map(|_| "partitions attached")
     }
 
-    async fn compare(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
-        let column = self.0.lock().columns.last().copied();
+    async fn check_consistency(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
+        let column = self.0.lock().added_columns.last().copied();
         let defaults =
             format!("SELECT DISTINCT {} FROM ledger", column.map_or("0".to_owned(), |number| format!("c{number}")));
         let keys = ["ledger", "parts", "mirror"].map(|table| format!("SELECT id FROM {table} ORDER BY 1"));
         let queries = [LOCK_LEDGER, &keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults];
-        let read = connection.read_together(queries).await;
+        let read = connection.read_in_snapshot(queries).await;
         if read.as_ref().is_err_and(|error| error.sqlstate.0.starts_with("42")) {
             world.fail(format!("a gateway misses a part of the schema: {read:?}"));
         }
@@ -220,14 +220,15 @@ impl Migrations {
     }
 
     async fn read_as_role(&self, connection: &mut Connection, world: &World) -> Result<&'static str, SqlError> {
-        let Some((table, may_read)) = self.0.lock().readers.last_key_value().map(|(table, may)| (*table, *may)) else {
+        let Some((table, may_read)) = self.0.lock().read_grants.last_key_value().map(|(table, may)| (*table, *may))
+        else {
             return Ok("idle");
         };
         let read = connection
-            .read_together([&format!("SET LOCAL ROLE {READER}"), &format!("SELECT id FROM g{table} WHERE id = 1")])
+            .read_in_snapshot([&format!("SET LOCAL ROLE {READER}"), &format!("SELECT id FROM g{table} WHERE id = 1")])
             .await;
         let is_denied = read.as_ref().is_err_and(|error| error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE);
-        if self.0.lock().readers.get(&table) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
+        if self.0.lock().read_grants.get(&table) == Some(&may_read) && if may_read { is_denied } else { read.is_ok() } {
             world.fail(format!("g{table} may be read: {may_read}, but got {read:?}"));
         }
         if is_denied { Ok("reads denied") } else { read.map(|_| "reads allowed") }
@@ -252,7 +253,7 @@ impl SessionActions for Migrations {
         let connection = client.connection()?;
         let done = match environment.rng.random_range(0..20) {
             0..3 => self.migrate(connection, environment).await,
-            3..5 => self.compare(connection, &environment.world).await,
+            3..5 => self.check_consistency(connection, &environment.world).await,
             5..7 => self.read_as_role(connection, &environment.world).await,
             _ => self.write(connection, environment).await,
         };
@@ -264,17 +265,18 @@ impl SessionActions for Migrations {
     }
 
     fn refusal(error: &SqlError) -> &'static str {
-        if is_unknown(error) { "commits of unknown outcome" } else { "refused" }
+        if is_commit_unknown(error) { "commits of unknown outcome" } else { "refused" }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
-        self.compare(connection, world).await?;
+        self.check_consistency(connection, world).await?;
         // Copy the expected rows before reading. A write that is still in flight may commit after the read's snapshot.
         let expected = self.0.lock().rows.clone();
         let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
-        let [_, rows, mut indexed] =
-            connection.read_together([LOCK_LEDGER, "SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
+        let [_, rows, mut indexed] = connection
+            .read_in_snapshot([LOCK_LEDGER, "SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag])
+            .await?;
         indexed.sort();
         let found = BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1])));
         world.count("operations judged", expected.len() as u64);

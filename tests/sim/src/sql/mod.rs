@@ -70,7 +70,7 @@ const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
 const ROWS: std::ops::Range<i64> = 0..64;
 
 /// Draws a random region split key. It has the form of a row key in a table with a bigint primary key.
-fn border(rng: &mut ChaCha8Rng) -> Bytes {
+fn random_split_key(rng: &mut ChaCha8Rng) -> Bytes {
     let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, rng.random_range(TABLE_IDS), 0)[..]);
     // Flip the sign bit, as `table::codec` does to order integers.
     key.put_i64(rng.random_range(ROWS) ^ i64::MIN);
@@ -115,7 +115,7 @@ impl Application for Gateways {
                 spill: SpillSpace::in_memory(WORKING_MEMORY_BYTES),
                 spawn: Arc::new(NodeSpawn { world: world.clone(), owner }),
             };
-            let gateway = Gateway::with_plant(config, bug.of_sql());
+            let gateway = Gateway::with_plant(config, bug.sql_bug());
             let sql_node = session::SqlNode::new(gateway.clone(), None);
             while let Err(error) = sql_node.start().await {
                 tracing::debug!(%error, "a gateway waits for the catalog");

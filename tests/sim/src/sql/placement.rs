@@ -21,7 +21,7 @@ use proto::{
 };
 use rand::Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{
     runtime::{Owner, World},
     workload::SessionEnvironment,
@@ -65,7 +65,7 @@ impl Policy {
     }
 
     /// Returns whether a region's placement satisfies this policy. `zones` maps store ids to zones.
-    fn holds(self, status: &RegionStatus, zones: &BTreeMap<u64, String>) -> bool {
+    fn is_satisfied_by(self, status: &RegionStatus, zones: &BTreeMap<u64, String>) -> bool {
         let Policy(replicas, allowed, preferred) = self;
         let peers = status.region.as_ref().map(|region| &region.peers[..]).unwrap_or_default();
         let used = BTreeSet::from_iter(peers.iter().map(|peer| zones[&peer.store_id].as_str()));
@@ -80,14 +80,14 @@ impl Policy {
 pub struct Placement {
     /// The rows whose insert was acknowledged, as (table number, row id). Rows of the table that gets truncated are
     /// omitted.
-    acknowledged: Mutex<BTreeSet<(usize, i64)>>,
+    acknowledged_rows: Mutex<BTreeSet<(usize, i64)>>,
     /// A counter of the operations that sessions are running: each holds a clone of this `Arc`, so its reference count
     /// shows when all have ended.
-    running: Arc<()>,
+    running_operations: Arc<()>,
 }
 
 /// Returns the statements that apply `POLICIES[policy]` to `subject`, which is a table's number or `CLUSTER`.
-fn statements(subject: usize, policy: usize) -> Vec<String> {
+fn policy_statements(subject: usize, policy: usize) -> Vec<String> {
     let alter = |(name, value): (&str, String)| match (subject, policy) {
         (CLUSTER, 0) => format!("ALTER SYSTEM RESET {name}"),
         (CLUSTER, _) => format!("ALTER SYSTEM SET {name} = '{value}'"),
@@ -101,8 +101,8 @@ fn statements(subject: usize, policy: usize) -> Vec<String> {
 }
 
 impl Connection {
-    async fn place(&mut self, subject: usize, policy: usize, commits: bool) -> Result<&'static str, SqlError> {
-        for statement in statements(subject, policy) {
+    async fn set_policy(&mut self, subject: usize, policy: usize, commits: bool) -> Result<&'static str, SqlError> {
+        for statement in policy_statements(subject, policy) {
             if let Err(error) = self.query(&statement).await {
                 self.give_up().await;
                 return Err(error);
@@ -119,7 +119,7 @@ impl Connection {
 
 /// Describes the first key range whose regions violate its placement policy. The workload records the intended policies
 /// in the table `intent`. `cluster` overrides the recorded cluster-wide policy.
-async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
+async fn find_violation(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
     let default = POLICIES[cluster.unwrap_or(intents[CLUSTER])];
@@ -139,7 +139,9 @@ async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Opt
         let regions = pd.regions(&range, 0).await?;
         let is_reported =
             |status: &RegionStatus| status.placement.as_ref().is_none_or(|placement| !placement.violations.is_empty());
-        if regions.is_empty() || regions.iter().any(|status| !policy.holds(status, &zones) || is_reported(status)) {
+        if regions.is_empty()
+            || regions.iter().any(|status| !policy.is_satisfied_by(status, &zones) || is_reported(status))
+        {
             return Ok(Some(format!("{range:?} is not placed as {policy:?}: {regions:?}")));
         }
     }
@@ -161,11 +163,16 @@ async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<()
 
 impl Placement {
     /// Waits until no workload session is still running an operation, and all regions satisfy their placement policies.
-    async fn converge(&self, client: &mut SqlClient, world: &World, cluster: Option<usize>) -> Result<(), String> {
+    async fn wait_for_convergence(
+        &self,
+        client: &mut SqlClient,
+        world: &World,
+        cluster: Option<usize>,
+    ) -> Result<(), String> {
         let deadline = world.now() + CONVERGE;
         loop {
-            let is_quiet = Arc::strong_count(&self.running) == 1;
-            let reason = match misplaced(client, cluster).await {
+            let is_quiet = Arc::strong_count(&self.running_operations) == 1;
+            let reason = match find_violation(client, cluster).await {
                 Ok(None) if is_quiet => return Ok(()),
                 Ok(reason) => reason.unwrap_or("a session does not end".into()),
                 Err(error) => error.to_string(),
@@ -196,31 +203,31 @@ impl SessionActions for Placement {
         client: &mut SqlClient,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let _running = Arc::clone(&self.running);
+        let _running = Arc::clone(&self.running_operations);
         let (connection, rng) = (client.connection()?, &mut environment.rng);
         let (table, commits) = (rng.random_range(0..TABLES), rng.random_bool(0.7));
         match rng.random_range(0..60) {
-            0 => connection.place(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,
-            1..4 => connection.place(table, rng.random_range(0..POLICIES.len()), commits).await,
+            0 => connection.set_policy(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,
+            1..4 => connection.set_policy(table, rng.random_range(0..POLICIES.len()), commits).await,
             4 => connection.query("TRUNCATE placed2").await.map(|_| "placed tables truncated"),
             _ => {
                 let id = rng.random_range(0..i64::MAX);
                 connection.query(&format!("INSERT INTO placed{table} VALUES ({id})")).await?;
-                self.acknowledged.lock().extend((table < 2).then_some((table, id)));
+                self.acknowledged_rows.lock().extend((table < 2).then_some((table, id)));
                 Ok("placed rows added")
             }
         }
     }
 
     fn refusal(error: &SqlError) -> &'static str {
-        if is_unknown(error) { "commits of unknown outcome" } else { "placements and rows refused" }
+        if is_commit_unknown(error) { "commits of unknown outcome" } else { "placements and rows refused" }
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        if let Err(reason) = self.converge(client, world, None).await {
+        if let Err(reason) = self.wait_for_convergence(client, world, None).await {
             return Ok(Err(reason));
         }
-        let mut lost = self.acknowledged.lock().clone();
+        let mut lost = self.acknowledged_rows.lock().clone();
         for table in 0..TABLES {
             for row in client.connection()?.query(&format!("SELECT id FROM placed{table}")).await?.rows {
                 lost.remove(&(table, row[0]));
@@ -234,6 +241,6 @@ impl SessionActions for Placement {
         let other = (intent.rows[0][0] as usize + 1) % CLUSTER_POLICIES;
         commit_unpublished(client, POLICIES[other]).await?;
         world.count("policies left unpublished", 1);
-        Ok(self.converge(client, world, Some(other)).await)
+        Ok(self.wait_for_convergence(client, world, Some(other)).await)
     }
 }

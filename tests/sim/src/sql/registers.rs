@@ -6,7 +6,7 @@ use bytes::Bytes;
 use catalog::error::SqlError;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Connection, SqlClient, connection::is_unknown};
+use super::{Connection, SqlClient, connection::is_commit_unknown};
 use crate::workload::register::{KEYS, ReadMethod, Registers, WriteOutcome};
 
 /// The primary key of the row in every register's table.
@@ -97,7 +97,7 @@ impl Connection {
 #[async_trait]
 impl Registers for SqlClient {
     fn border(_: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        Some(super::border(rng))
+        Some(super::random_split_key(rng))
     }
 
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome {
@@ -111,7 +111,7 @@ impl Registers for SqlClient {
         };
         match done.await {
             Ok(()) => WriteOutcome::Done,
-            Err(error) if is_unknown(&error) => WriteOutcome::Unknown,
+            Err(error) if is_commit_unknown(&error) => WriteOutcome::Unknown,
             Err(error) => {
                 tracing::debug!(register, value, %error, "a write was refused");
                 WriteOutcome::Refused

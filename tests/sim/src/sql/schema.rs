@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Connection, SqlClient, connection::is_unknown};
+use super::{Connection, SqlClient, connection::is_commit_unknown};
 use crate::{
     check::cleared::{self, History, Observation, Span},
     runtime::{Owner, World},
@@ -90,7 +90,7 @@ pub struct Schema(Mutex<WorkloadState>);
 
 impl Connection {
     async fn add(&mut self, element: i64, think: impl Future<Output = ()>) -> Result<(), SqlError> {
-        let added = self.add_open(element).await;
+        let added = self.begin_and_add(element).await;
         think.await;
         if added.is_err() {
             self.give_up().await;
@@ -99,7 +99,7 @@ impl Connection {
         self.commit().await
     }
 
-    async fn add_open(&mut self, element: i64) -> Result<(), SqlError> {
+    async fn begin_and_add(&mut self, element: i64) -> Result<(), SqlError> {
         self.query("BEGIN").await?;
         for statement in ADD {
             self.run(statement, &[element]).await?;
@@ -109,17 +109,17 @@ impl Connection {
 
     /// Reads the workload's two tables and its journal table in one snapshot. The journal is read from the element
     /// `journal_from` on. With `near`, slightly stale data is read from the nearest replica.
-    async fn look(&mut self, journal_from: u64, near: bool) -> Result<[BTreeSet<u64>; 3], SqlError> {
+    async fn read_snapshot(&mut self, journal_from: u64, near: bool) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         if near {
             self.query("SET LOCAL flaredb.read_from = 'nearest'").await?;
         }
-        let seen = self.look_open(journal_from).await;
+        let seen = self.read_tables_in_txn(journal_from).await;
         self.query("ROLLBACK").await?;
         seen
     }
 
-    async fn look_open(&mut self, journal_from: u64) -> Result<[BTreeSet<u64>; 3], SqlError> {
+    async fn read_tables_in_txn(&mut self, journal_from: u64) -> Result<[BTreeSet<u64>; 3], SqlError> {
         let mut all = [BTreeSet::new(), BTreeSet::new(), BTreeSet::new()];
         for ((statement, seen), from) in LOOK.into_iter().zip(&mut all).zip([0, 0, journal_from as i64]) {
             let rows = self.run(statement, &[from, ELEMENTS_MAX]).await?.rows;
@@ -130,20 +130,20 @@ impl Connection {
 
     /// Locks the tables `left_side` and `right_side`, and reads `left_side`. After the pause `think`, reads
     /// `right_side` and then `left_side` again.
-    async fn locked_look(&mut self, think: impl Future<Output = ()>) -> Result<[BTreeSet<u64>; 3], SqlError> {
+    async fn lock_and_read(&mut self, think: impl Future<Output = ()>) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN").await?;
         let seen = async {
             self.query("LOCK TABLE left_side, right_side IN SHARE MODE").await?;
-            let left = self.side(0).await?;
+            let left = self.read_side(0).await?;
             think.await;
-            Ok([left, self.side(1).await?, self.side(0).await?])
+            Ok([left, self.read_side(1).await?, self.read_side(0).await?])
         };
         let seen = seen.await;
         self.query("ROLLBACK").await?;
         seen
     }
 
-    async fn side(&mut self, side: usize) -> Result<BTreeSet<u64>, SqlError> {
+    async fn read_side(&mut self, side: usize) -> Result<BTreeSet<u64>, SqlError> {
         let rows = self.run(LOOK[side], &[0, ELEMENTS_MAX]).await?.rows;
         Ok(rows.iter().map(|row| row[0] as u64).collect())
     }
@@ -152,7 +152,7 @@ impl Connection {
         if way == ClearMethod::Truncate {
             return self.query("TRUNCATE left_side, right_side").await.map(|_| ());
         }
-        let cleared = self.clear_open(way, element).await;
+        let cleared = self.begin_and_clear(way, element).await;
         if cleared.is_err() {
             self.give_up().await;
             return cleared;
@@ -160,7 +160,7 @@ impl Connection {
         self.commit().await
     }
 
-    async fn clear_open(&mut self, way: ClearMethod, element: i64) -> Result<(), SqlError> {
+    async fn begin_and_clear(&mut self, way: ClearMethod, element: i64) -> Result<(), SqlError> {
         self.query("BEGIN").await?;
         match way {
             ClearMethod::Truncate | ClearMethod::TruncateEach | ClearMethod::Refill => {
@@ -184,14 +184,14 @@ impl Connection {
 }
 
 impl Schema {
-    fn element(&self) -> u64 {
+    fn next_element(&self) -> u64 {
         let mut notes = self.0.lock();
         notes.next_element += 1;
         notes.next_element
     }
 
     async fn add(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
-        let (element, world) = (self.element(), &environment.world);
+        let (element, world) = (self.next_element(), &environment.world);
         // Half of the transactions commit almost at once, and the others pause for a while first.
         let think = if environment.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
         let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..think));
@@ -206,18 +206,22 @@ impl Schema {
                 world.count("elements added", 1);
                 notes.history.added.insert(element, Span { answered: Some(world.now()), ..span });
             }
-            Err(error) if is_unknown(&error) => world.count("commits of unknown outcome", 1),
+            Err(error) if is_commit_unknown(&error) => world.count("commits of unknown outcome", 1),
             Err(error) => {
-                refused(world, &error, &format!("adding {element}"));
+                count_failure(world, &error, &format!("adding {element}"));
                 notes.history.refused.insert(element);
             }
         }
     }
 
-    async fn look(&self, connection: &mut Connection, world: &World, near: bool) -> Option<()> {
+    async fn observe(&self, connection: &mut Connection, world: &World, near: bool) -> Option<()> {
         let called = world.now();
         let journal_from = self.0.lock().next_element.saturating_sub(JOURNAL_READ);
-        let seen = connection.look(journal_from, near).await.inspect_err(|error| refused(world, error, "a look")).ok();
+        let seen = connection
+            .read_snapshot(journal_from, near)
+            .await
+            .inspect_err(|error| count_failure(world, error, "a look"))
+            .ok();
         let [left, right, journal] = seen?;
         if left != right {
             world.fail(format!("a snapshot holds {left:?} on the left and {right:?} on the right"));
@@ -234,20 +238,20 @@ impl Schema {
         Some(())
     }
 
-    async fn locked_look(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
+    async fn observe_locked(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
         let world = &environment.world;
         let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..THINK_MAX));
-        match connection.locked_look(think).await {
+        match connection.lock_and_read(think).await {
             Ok([left, right, again]) if left != right || left != again => {
                 world.fail(format!("locked tables hold {left:?}, {right:?}, and then {again:?}"));
             }
             Ok(_) => world.count("looks at locked tables", 1),
-            Err(error) => refused(world, &error, "a look at locked tables"),
+            Err(error) => count_failure(world, &error, "a look at locked tables"),
         }
     }
 
     async fn clear(&self, connection: &mut Connection, world: &World, way: ClearMethod) {
-        let element = (way == ClearMethod::Refill).then(|| self.element());
+        let element = (way == ClearMethod::Refill).then(|| self.next_element());
         let span = Span { called: world.now(), answered: None };
         let at = {
             let mut notes = self.0.lock();
@@ -269,9 +273,9 @@ impl Schema {
                 notes.history.cleared[at].0 = span;
                 notes.history.added.extend(element.map(|element| (element, span)));
             }
-            Err(error) if is_unknown(&error) => world.count("schema changes of unknown outcome", 1),
+            Err(error) if is_commit_unknown(&error) => world.count("schema changes of unknown outcome", 1),
             Err(error) => {
-                refused(world, &error, &format!("{way:?} with {element:?}"));
+                count_failure(world, &error, &format!("{way:?} with {element:?}"));
                 notes.history.refused.extend(element);
                 // The attempt to clear the tables failed. Its entry cannot be removed from `cleared`, because other
                 // sessions hold indexes into that list. Setting its start time to infinity makes the checker ignore it
@@ -281,24 +285,24 @@ impl Schema {
         }
     }
 
-    async fn work(&self, client: &mut SqlClient, environment: &mut SessionEnvironment) {
+    async fn run_random_operation(&self, client: &mut SqlClient, environment: &mut SessionEnvironment) {
         let Ok(connection) = client.connection() else { return };
         match environment.rng.random_range(0..20) {
             0 => {
                 let way = WAYS[environment.rng.random_range(0..WAYS.len())];
                 self.clear(connection, &environment.world, way).await;
             }
-            1 => self.locked_look(connection, environment).await,
+            1 => self.observe_locked(connection, environment).await,
             2..12 => self.add(connection, environment).await,
-            12..15 => drop(self.look(connection, &environment.world, true).await),
-            _ => drop(self.look(connection, &environment.world, false).await),
+            12..15 => drop(self.observe(connection, &environment.world, true).await),
+            _ => drop(self.observe(connection, &environment.world, false).await),
         }
     }
 }
 
 /// Waits until the data of dropped tables that crashed SQL nodes left behind has been deleted. If that takes too long,
 /// returns a description of what is left.
-async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
+async fn wait_for_garbage_deletion(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
     let give_up = world.now() + GARBAGE_GOES;
     loop {
         let txn = client.begin().await.map_err(|error| error.to_string())?;
@@ -319,7 +323,7 @@ async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<Strin
 
 /// Counts a failed operation for the coverage report. An "undefined table" error fails the run, because it means that a
 /// half-applied schema change was visible.
-fn refused(world: &World, error: &SqlError, description: &str) {
+fn count_failure(world: &World, error: &SqlError, description: &str) {
     tracing::debug!(now = ?world.now(), %error, detail = error.detail, what = description, "refused");
     if error.sqlstate == SqlState::UNDEFINED_TABLE {
         world.fail(format!("{description} missed a table: {error}"));
@@ -329,7 +333,7 @@ fn refused(world: &World, error: &SqlError, description: &str) {
 
 impl Workload<SqlClient> for Schema {
     fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        Some(super::border(rng))
+        Some(super::random_split_key(rng))
     }
 
     fn prepare(self: Arc<Self>, mut client: SqlClient) -> BoxFuture<'static, Result<(), String>> {
@@ -338,14 +342,14 @@ impl Workload<SqlClient> for Schema {
             for statement in CREATE_IF_MISSING {
                 connection.query(statement).await.map_err(|error| error.to_string())?;
             }
-            connection.look(0, false).await.map(|_| ()).map_err(|error| error.to_string())
+            connection.read_snapshot(0, false).await.map(|_| ()).map_err(|error| error.to_string())
         })
     }
 
     fn session(self: Arc<Self>, mut client: SqlClient, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                self.work(&mut client, &mut environment).await;
+                self.run_random_operation(&mut client, &mut environment).await;
                 let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
             }
@@ -363,8 +367,8 @@ impl Workload<SqlClient> for Schema {
     ) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             let connection = client.connection().map_err(|error| error.to_string())?;
-            self.look(connection, &world, false).await.ok_or("the tables do not answer")?;
-            if let Some(left) = garbage_left(client.kv(), &world).await? {
+            self.observe(connection, &world, false).await.ok_or("the tables do not answer")?;
+            if let Some(left) = wait_for_garbage_deletion(client.kv(), &world).await? {
                 return Ok(Err(left));
             }
             let notes = self.0.lock();

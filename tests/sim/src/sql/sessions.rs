@@ -41,7 +41,7 @@ pub trait SessionActions: Default + Send + Sync + 'static {
 
     /// Draws a key at which a region may be split.
     fn border(rng: &mut ChaCha8Rng) -> Bytes {
-        super::border(rng)
+        super::random_split_key(rng)
     }
 
     /// Checks the final state after the sessions have stopped. The inner `Result` is the verdict. The outer one is an
@@ -56,19 +56,19 @@ pub trait SessionActions: Default + Send + Sync + 'static {
 /// A `Workload` whose sessions keep performing the random actions that `D` defines, until they are stopped.
 #[derive(Default)]
 pub struct Sessions<D> {
-    deeds: D,
+    actions: D,
     stopped: AtomicBool,
 }
 
 impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
     fn prepare(self: Arc<Self>, mut client: SqlClient) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async move { self.deeds.prepare(&mut client).await.map_err(|error| error.to_string()) })
+        Box::pin(async move { self.actions.prepare(&mut client).await.map_err(|error| error.to_string()) })
     }
 
     fn session(self: Arc<Self>, mut client: SqlClient, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
-                let done = self.deeds.perform(&mut client, &mut environment).await;
+                let done = self.actions.perform(&mut client, &mut environment).await;
                 let (now, owner) = (environment.world.now(), environment.owner);
                 let description = match &done {
                     Ok(description) => {
@@ -100,6 +100,6 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
         mut client: SqlClient,
         world: World,
     ) -> BoxFuture<'static, Result<Result<(), String>, String>> {
-        Box::pin(async move { self.deeds.judge(&mut client, &world).await.map_err(|error| error.to_string()) })
+        Box::pin(async move { self.actions.judge(&mut client, &world).await.map_err(|error| error.to_string()) })
     }
 }

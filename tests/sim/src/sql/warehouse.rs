@@ -13,7 +13,7 @@ use std::time::Duration;
 use catalog::error::{SqlError, SqlState};
 use rand::Rng;
 
-use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_commit_unknown};
 use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of rows (bins) that [`CREATE`] inserts. They are few, so statements wait for each other's row locks.
@@ -149,7 +149,7 @@ impl SessionActions for Warehouse {
     fn refusal(error: &SqlError) -> &'static str {
         match error.sqlstate {
             SqlState::DEADLOCK_DETECTED => "deadlocks",
-            _ if is_unknown(error) => "commits of unknown outcome",
+            _ if is_commit_unknown(error) => "commits of unknown outcome",
             _ if error.is_retryable() => "moves of stock in conflict",
             _ => "moves of stock refused",
         }

@@ -53,7 +53,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct Append {
     level: Level,
     without_think_time: bool,
-    notes: Mutex<WorkloadState>,
+    state: Mutex<WorkloadState>,
 }
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ struct WorkloadState {
 impl Append {
     /// Creates the workload for an isolation level; [`Level::Strict`] is SERIALIZABLE.
     pub fn new(level: Level) -> Self {
-        Append { level, without_think_time: false, notes: Mutex::default() }
+        Append { level, without_think_time: false, state: Mutex::default() }
     }
 
     /// Creates a high-contention variant of the workload. It runs at SERIALIZABLE without pauses inside transactions,
@@ -82,20 +82,20 @@ impl Append {
     }
 
     fn new_session(&self) -> u64 {
-        let mut notes = self.notes.lock();
+        let mut notes = self.state.lock();
         notes.sessions += 1;
         notes.sessions
     }
 
     /// Picks a random current list. With `for_append`, also returns a new unique value.
-    fn pick(&self, rng: &mut ChaCha8Rng, for_append: bool) -> (u64, u64) {
-        self.pick_at(rng.random_range(0..LISTS), for_append)
+    fn pick_list(&self, rng: &mut ChaCha8Rng, for_append: bool) -> (u64, u64) {
+        self.list_id_at(rng.random_range(0..LISTS), for_append)
     }
 
     /// Returns the id of the `at`th of the lists that are currently in use. The second result is a new unique value to
     /// append if `for_append` is set, and otherwise 0.
-    fn pick_at(&self, at: usize, for_append: bool) -> (u64, u64) {
-        let mut notes = self.notes.lock();
+    fn list_id_at(&self, at: usize, for_append: bool) -> (u64, u64) {
+        let mut notes = self.state.lock();
         let list = notes.lists[at].0 * LISTS as u64 + at as u64;
         if !for_append {
             return (list, 0);
@@ -111,7 +111,7 @@ impl Append {
     /// Begins a transaction. Fails the run if its start timestamp is below that of a commit that was already
     /// acknowledged.
     async fn begin(&self, client: &Client, world: &World) -> Result<Txn, Error> {
-        let acknowledged = self.notes.lock().newest_commit;
+        let acknowledged = self.state.lock().newest_commit;
         let txn = match self.level {
             Level::Strict | Level::Serializable => client.begin_serializable().await?,
             Level::RepeatableRead | Level::ReadCommitted => client.begin().await?,
@@ -122,23 +122,23 @@ impl Append {
         Ok(txn)
     }
 
-    async fn transaction(
+    async fn run_transaction(
         &self,
         client: &Client,
         environment: &mut SessionEnvironment,
         session: u64,
     ) -> Result<(), Error> {
-        let invoked_ns = nanos(&environment.world);
+        let invoked_ns = now_ns(&environment.world);
         let read_only = environment.rng.random_bool(0.2);
         let txn = self.begin(client, &environment.world).await?;
         let mut operations = Vec::new();
         for _ in 0..environment.rng.random_range(OPERATIONS) {
             let append = !read_only && environment.rng.random_bool(0.5);
-            let (list, value) = self.pick(&mut environment.rng, append);
+            let (list, value) = self.pick_list(&mut environment.rng, append);
             let done = match append {
                 true => self.append(&txn, list, value, &mut operations).await,
                 false if self.without_think_time && !read_only && environment.rng.random_bool(0.2) => {
-                    self.share(&txn, list, &mut operations).await
+                    self.read_for_share(&txn, list, &mut operations).await
                 }
                 false => self.read(&txn, list, environment.rng.random_bool(0.3), &mut operations).await,
             };
@@ -151,14 +151,15 @@ impl Append {
                 environment.world.sleep(environment.owner, thought).await;
             }
         }
-        let result = self.end(&txn, environment, session, invoked_ns, operations, CommitTsFloor::Pd).await;
+        let result =
+            self.commit_and_record(&txn, environment, session, invoked_ns, operations, CommitTsFloor::Pd).await;
         if read_only && let Err(error) = &result {
             environment.world.fail(format!("a transaction that only reads was refused: {error}"));
         }
         result
     }
 
-    async fn end(
+    async fn commit_and_record(
         &self,
         txn: &Txn,
         environment: &SessionEnvironment,
@@ -168,7 +169,7 @@ impl Append {
         floor: CommitTsFloor,
     ) -> Result<(), Error> {
         let at = {
-            let mut notes = self.notes.lock();
+            let mut notes = self.state.lock();
             // Record the outcome as unknown first, because the session may crash at any point from here on.
             let outcome = Outcome::Unknown;
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
@@ -177,17 +178,17 @@ impl Append {
         // Check below that the commit timestamp is not lower than that of any commit acknowledged earlier. Serializable
         // transactions are exempt, because they may be ordered at an earlier timestamp.
         let follows = floor == CommitTsFloor::Pd && txn.write_count() > 0 && !txn.is_serializable();
-        let acknowledged = self.notes.lock().newest_commit;
+        let acknowledged = self.state.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
         if let Some(commit_ts) = result.as_ref().ok().filter(|commit_ts| follows && **commit_ts < acknowledged) {
             environment
                 .world
                 .fail(format!("a commit is at {commit_ts}, though one at {acknowledged} had ended before it began"));
         }
-        let mut notes = self.notes.lock();
+        let mut notes = self.state.lock();
         let result = result.map(|commit_ts| notes.newest_commit = notes.newest_commit.max(commit_ts));
         let noted = &mut notes.transactions[at];
-        noted.returned_ns = nanos(&environment.world);
+        noted.returned_ns = now_ns(&environment.world);
         noted.outcome = match &result {
             Ok(()) => Outcome::Ok,
             Err(Error::CommitUnknown(_)) => Outcome::Unknown,
@@ -198,17 +199,17 @@ impl Append {
 
     /// Simulates an autocommit statement that reads one list and appends to another, usually in the same region. A
     /// second transaction then reads the appended list.
-    async fn statement(
+    async fn run_autocommit(
         &self,
         client: &Client,
         environment: &mut SessionEnvironment,
         session: u64,
     ) -> Result<(), Error> {
         let at = environment.rng.random_range(0..LISTS - TABLES as usize);
-        let (neighbour, _) = self.pick_at(at, false);
-        let (list, value) = self.pick_at(at + TABLES as usize, true);
+        let (neighbour, _) = self.list_id_at(at, false);
+        let (list, value) = self.list_id_at(at + TABLES as usize, true);
         for again in [false, true] {
-            let invoked_ns = nanos(&environment.world);
+            let invoked_ns = now_ns(&environment.world);
             let txn = self.begin(client, &environment.world).await?;
             let mut operations = Vec::new();
             match again {
@@ -220,26 +221,31 @@ impl Append {
             }
             // Commit like an autocommit statement, which does not ask PD for a new timestamp as the commit's lower
             // bound.
-            self.end(&txn, environment, session, invoked_ns, operations, CommitTsFloor::StartTs).await?;
+            self.commit_and_record(&txn, environment, session, invoked_ns, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
     }
 
     /// Reads the newest version of one list, without taking a snapshot timestamp.
-    async fn look(&self, client: &Client, environment: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
-        let invoked_ns = nanos(&environment.world);
-        let (list, _) = self.pick(&mut environment.rng, false);
+    async fn read_latest(
+        &self,
+        client: &Client,
+        environment: &mut SessionEnvironment,
+        session: u64,
+    ) -> Result<(), Error> {
+        let invoked_ns = now_ns(&environment.world);
+        let (list, _) = self.pick_list(&mut environment.rng, false);
         client.track_latest_read(&key(list));
-        let operations = vec![Operation::List(list, values(client.get_latest(&key(list)).await?))];
-        let (returned_ns, outcome) = (nanos(&environment.world), Outcome::Ok);
-        self.notes.lock().transactions.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });
+        let operations = vec![Operation::List(list, decode_list(client.get_latest(&key(list)).await?))];
+        let (returned_ns, outcome) = (now_ns(&environment.world), Outcome::Ok);
+        self.state.lock().transactions.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });
         environment.world.count("newest versions read", 1);
         Ok(())
     }
 
     /// Pauses between two transactions, normally for a random time. In the `without_think_time` mode, transactions run
     /// in periodic bursts, so this pauses only between bursts.
-    async fn rest(&self, environment: &mut SessionEnvironment) {
+    async fn pause(&self, environment: &mut SessionEnvironment) {
         let pause = match self.without_think_time {
             false => environment.rng.random_range(Duration::ZERO..PAUSE_MAX),
             true => {
@@ -255,12 +261,12 @@ impl Append {
 
     /// Returns the transaction handle for the next operation. At READ COMMITTED it has a fresh snapshot; at other
     /// levels it is `txn` unchanged.
-    fn view(&self, txn: &Txn) -> Txn {
+    fn txn_handle(&self, txn: &Txn) -> Txn {
         if self.level == Level::ReadCommitted { txn.at_fresh_snapshot() } else { txn.clone() }
     }
 
     async fn read(&self, txn: &Txn, list: u64, by_scan: bool, done: &mut Vec<Operation>) -> Result<(), Error> {
-        let (txn, key) = (self.view(txn), key(list));
+        let (txn, key) = (self.txn_handle(txn), key(list));
         let value = match by_scan {
             false => txn.get(&key).await?,
             true if !list.is_multiple_of(3) => {
@@ -282,12 +288,12 @@ impl Append {
                 found
             }
         };
-        done.push(Operation::List(list, values(value)));
+        done.push(Operation::List(list, decode_list(value)));
         Ok(())
     }
 
     /// Reads a list under a shared row lock, which the transaction keeps.
-    async fn share(&self, txn: &Txn, list: u64, done: &mut Vec<Operation>) -> Result<(), Error> {
+    async fn read_for_share(&self, txn: &Txn, list: u64, done: &mut Vec<Operation>) -> Result<(), Error> {
         let key = key(list);
         let on_locked = OnLocked::WaitFor(PATIENCE);
         let lock = RowLock { mode: RowLockMode::Share, on_locked, absent: true, label: Bytes::new() };
@@ -295,7 +301,7 @@ impl Append {
         if row.commit_ts > txn.start_ts() {
             return Err(Error::Conflict { key });
         }
-        done.push(Operation::List(list, values(row.value)));
+        done.push(Operation::List(list, decode_list(row.value)));
         Ok(())
     }
 
@@ -312,13 +318,13 @@ impl Append {
         let mut list_bytes = before.as_deref().unwrap_or_default().to_vec();
         list_bytes.extend(value.to_be_bytes());
         txn.put(key, list_bytes)?;
-        done.push(Operation::List(list, values(before)));
+        done.push(Operation::List(list, decode_list(before)));
         done.push(Operation::Append(list, value));
         Ok(())
     }
 
-    fn verdict(&self, world: &World) -> Result<(), String> {
-        let transactions = self.notes.lock().transactions.clone();
+    fn check_history(&self, world: &World) -> Result<(), String> {
+        let transactions = self.state.lock().transactions.clone();
         world.count("transactions judged", transactions.len() as u64);
         let header = Header { format: FORMAT, workload: history::Workload::Append, level: self.level, accounts: None };
         let verdict = history::check(&History { header, transactions }, Guarantee::in_real_time(self.level));
@@ -330,7 +336,7 @@ impl Append {
     }
 }
 
-fn nanos(world: &World) -> u64 {
+fn now_ns(world: &World) -> u64 {
     world.now().as_nanos() as u64
 }
 
@@ -344,12 +350,12 @@ fn key(list: u64) -> Bytes {
     key.into()
 }
 
-fn values(value: Option<Bytes>) -> Vec<u64> {
+fn decode_list(value: Option<Bytes>) -> Vec<u64> {
     let value = value.unwrap_or_default();
     value.chunks(8).map(|chunk| chunk.try_into().map_or(u64::MAX, u64::from_be_bytes)).collect()
 }
 
-fn told(result: &Result<(), Error>) -> &'static str {
+fn outcome_label(result: &Result<(), Error>) -> &'static str {
     match result {
         Ok(()) => "lists read and appended to",
         Err(Error::ReadConflict { .. }) => "transactions whose reads were out of date",
@@ -371,21 +377,21 @@ impl Workload<Client> for Append {
     fn session(self: Arc<Self>, client: Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut session = self.new_session();
-            while !self.notes.lock().stopped {
+            while !self.state.lock().stopped {
                 let result = match self.without_think_time && environment.rng.random_bool(0.5) {
-                    true => self.look(&client, &mut environment, session).await,
+                    true => self.read_latest(&client, &mut environment, session).await,
                     false if self.without_think_time && environment.rng.random_bool(0.5) => {
-                        self.statement(&client, &mut environment, session).await
+                        self.run_autocommit(&client, &mut environment, session).await
                     }
-                    false => self.transaction(&client, &mut environment, session).await,
+                    false => self.run_transaction(&client, &mut environment, session).await,
                 };
-                environment.world.count(told(&result), 1);
+                environment.world.count(outcome_label(&result), 1);
                 if let Err(Error::CommitUnknown(_)) = result {
                     // The outcome of the commit is unknown, and it may take effect at any later time. So the history
                     // records further transactions under a new session number.
                     session = self.new_session();
                 }
-                self.rest(&mut environment).await;
+                self.pause(&mut environment).await;
             }
         })
     }
@@ -395,25 +401,25 @@ impl Workload<Client> for Append {
     }
 
     fn stop(&self) {
-        self.notes.lock().stopped = true;
+        self.state.lock().stopped = true;
     }
 
     fn judge(self: Arc<Self>, client: Client, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             // A final read of all lists: every acknowledged append must still be there.
-            let lives = self.notes.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
+            let lives = self.state.lock().lists.iter().map(|(generation, _)| generation + 1).max().unwrap_or_default();
             let lists: Vec<u64> = (0..lives * LISTS as u64).collect();
-            let invoked_ns = nanos(&world);
+            let invoked_ns = now_ns(&world);
             // At the workload's level, because the last commits may still be running.
             let txn = self.begin(&client, &world).await.map_err(|error| error.to_string())?;
             let keys: Vec<Bytes> = lists.iter().map(|list| key(*list)).collect();
             let found = txn.get_many(&keys).await.map_err(|error| error.to_string())?;
             let operations =
-                lists.into_iter().zip(found).map(|(list, value)| Operation::List(list, values(value))).collect();
-            let (session, returned_ns) = (self.new_session(), nanos(&world));
+                lists.into_iter().zip(found).map(|(list, value)| Operation::List(list, decode_list(value))).collect();
+            let (session, returned_ns) = (self.new_session(), now_ns(&world));
             let final_read = Transaction { session, invoked_ns, returned_ns, outcome: Outcome::Ok, operations };
-            self.notes.lock().transactions.push(final_read);
-            Ok(self.verdict(&world))
+            self.state.lock().transactions.push(final_read);
+            Ok(self.check_history(&world))
         })
     }
 }

@@ -164,7 +164,7 @@ impl Bank {
 
     /// Checks the bank's final state, `books`, against the outcomes that clients saw. `requested_at` is the time at
     /// which the read of `books` began.
-    fn verdict(&self, ledger: &Ledger, books: &BankContents, requested_at: Duration) -> Result<(), String> {
+    fn check_final_state(&self, ledger: &Ledger, books: &BankContents, requested_at: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
         ledger::check_end(ledger, records, balances, INITIAL)?;
@@ -225,7 +225,7 @@ impl<C: Accounts> Workload<C> for Bank {
                 let unknown = end.unknown.union(&end.acknowledged).copied().collect();
                 Ledger { acknowledged, refused: end.refused.clone(), unknown }
             };
-            Ok(self.verdict(&ledger, &books, requested_at))
+            Ok(self.check_final_state(&ledger, &books, requested_at))
         })
     }
 }
@@ -241,10 +241,10 @@ impl Accounts for kv::Client {
         let done = async {
             let txn = self.begin().await?;
             for account in 0..ACCOUNTS {
-                txn.put(account_key(account), number(INITIAL))?;
+                txn.put(account_key(account), encode_number(INITIAL))?;
             }
             for counter in 0..COUNTERS {
-                txn.put(counter_key(counter, 0), number(0))?;
+                txn.put(counter_key(counter, 0), encode_number(0))?;
             }
             txn.commit(kv::CommitOptions::default()).await
         };
@@ -255,38 +255,38 @@ impl Accounts for kv::Client {
         let Transfer { from, to, amount } = transfer;
         let done = async {
             let txn = self.begin().await?;
-            let source = balance(txn.get(&account_key(from)).await?);
-            let target = balance(txn.get(&account_key(to)).await?);
+            let source = decode_balance(txn.get(&account_key(from)).await?);
+            let target = decode_balance(txn.get(&account_key(to)).await?);
             if source < amount {
                 return Ok(false);
             }
-            txn.put(account_key(from), number(source - amount))?;
-            txn.put(account_key(to), number(target + amount))?;
-            txn.insert(record_key(id, from), record(&transfer))?;
+            txn.put(account_key(from), encode_number(source - amount))?;
+            txn.put(account_key(to), encode_number(target + amount))?;
+            txn.insert(record_key(id, from), encode_transfer(&transfer))?;
             txn.commit(kv::CommitOptions::default()).await.map(|_| true)
         };
         match done.await {
             Ok(true) => Outcome::Done(()),
             Ok(false) => Outcome::Refused,
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 
     async fn balances(&mut self, first: u64, pause: Pause) -> Option<BTreeMap<u64, u64>> {
-        balances(&self.begin().await.ok()?, first, pause).await.ok()
+        read_balances(&self.begin().await.ok()?, first, pause).await.ok()
     }
 
     async fn increment(&mut self, counter: u64) -> Outcome<u64> {
         let done = async {
             let txn = self.begin().await?;
-            let value = counted(&txn, counter).await?.unwrap_or_default() + 1;
+            let value = read_counter(&txn, counter).await?.unwrap_or_default() + 1;
             txn.delete(counter_key(counter, value - 1))?;
-            txn.put(counter_key(counter, value), number(value))?;
+            txn.put(counter_key(counter, value), encode_number(value))?;
             txn.commit(kv::CommitOptions::default()).await.map(|_| value)
         };
         match done.await {
             Ok(value) => Outcome::Done(value),
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 
@@ -295,7 +295,7 @@ impl Accounts for kv::Client {
     }
 }
 
-pub(super) fn failed<T>(error: &kv::Error) -> Outcome<T> {
+pub(super) fn error_outcome<T>(error: &kv::Error) -> Outcome<T> {
     match error {
         kv::Error::CommitUnknown(_) => Outcome::Unknown,
         error if error.is_retryable() => Outcome::Conflict,
@@ -303,10 +303,10 @@ pub(super) fn failed<T>(error: &kv::Error) -> Outcome<T> {
     }
 }
 
-pub(super) async fn balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<BTreeMap<u64, u64>, kv::Error> {
+pub(super) async fn read_balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<BTreeMap<u64, u64>, kv::Error> {
     let mut balances = BTreeMap::new();
     let mut pause = Some(pause);
-    let txn = cached_reads::sometimes_repeating(txn).unwrap_or_else(|| txn.clone());
+    let txn = cached_reads::maybe_prefer_local(txn).unwrap_or_else(|| txn.clone());
     for account in (0..ACCOUNTS).map(|i| (first + i) % ACCOUNTS) {
         if balances.len() as u64 > ACCOUNTS / 2
             && let Some(pause) = pause.take()
@@ -314,7 +314,7 @@ pub(super) async fn balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<
             pause.await;
         }
         if let Some(value) = cached_reads::get(&txn, account_key(account)).await? {
-            balances.insert(account, balance(Some(value)));
+            balances.insert(account, decode_balance(Some(value)));
         }
     }
     Ok(balances)
@@ -329,21 +329,21 @@ pub(super) async fn read_all(client: &kv::Client) -> Result<BankContents, kv::Er
         let range = index_range(table, 2);
         let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
         while let Some(page) = scan.next_page().await? {
-            records.extend(page.rows.iter().map(|(key, value)| (record_id(key), read_record(value))));
+            records.extend(page.rows.iter().map(|(key, value)| (record_id(key), decode_transfer(value))));
         }
-        if let Some(value) = counted(&txn, table).await? {
+        if let Some(value) = read_counter(&txn, table).await? {
             counters.insert(table, value);
         }
     }
-    Ok((balances(&txn, 0, Box::pin(std::future::ready(()))).await?, records, counters))
+    Ok((read_balances(&txn, 0, Box::pin(std::future::ready(()))).await?, records, counters))
 }
 
-pub(super) fn number(n: u64) -> Bytes {
+pub(super) fn encode_number(n: u64) -> Bytes {
     Bytes::copy_from_slice(&n.to_be_bytes())
 }
 
 /// Decodes a balance; a missing value counts as 0.
-pub(super) fn balance(value: Option<Bytes>) -> u64 {
+pub(super) fn decode_balance(value: Option<Bytes>) -> u64 {
     // Treating a missing account as 0 hides no bug, because the checker also verifies the number of accounts.
     value.map_or(0, |v| u64::from_be_bytes(v.as_ref().try_into().expect("a balance has eight bytes")))
 }
@@ -377,17 +377,21 @@ pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
 
 /// Reads a counter's value. Its key range should hold a single key. If a deleted key has wrongly reappeared, its older,
 /// lower value is returned, so that the checker fails.
-pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
+pub(super) async fn read_counter(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
-    if let Some(txn) = cached_reads::sometimes_repeating(txn) {
+    if let Some(txn) = cached_reads::maybe_prefer_local(txn) {
         // The first scan asks the leader to publish the snapshot, so that a follower can answer the second.
         cached_reads::scan(&txn, range.clone()).await?;
-        return Ok(cached_reads::scan(&txn, range).await?.into_iter().map(|(_, value)| balance(Some(value))).min());
+        return Ok(cached_reads::scan(&txn, range)
+            .await?
+            .into_iter()
+            .map(|(_, value)| decode_balance(Some(value)))
+            .min());
     }
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
     let mut lowest = None;
     while let Some(page) = scan.next_page().await? {
-        let values = page.rows.into_iter().map(|(_, value)| balance(Some(value)));
+        let values = page.rows.into_iter().map(|(_, value)| decode_balance(Some(value)));
         lowest = lowest.into_iter().chain(values).min();
     }
     Ok(lowest)
@@ -403,11 +407,11 @@ pub(super) fn record_id(key: &[u8]) -> u64 {
     u64::from_be_bytes(key[keyspace::PREFIX_LEN..].try_into().expect("a record's key ends with its id"))
 }
 
-pub(super) fn record(transfer: &Transfer) -> Bytes {
+pub(super) fn encode_transfer(transfer: &Transfer) -> Bytes {
     [transfer.from, transfer.to, transfer.amount].iter().flat_map(|n| n.to_be_bytes()).collect()
 }
 
-fn read_record(value: &[u8]) -> Transfer {
+fn decode_transfer(value: &[u8]) -> Transfer {
     let at = |i: usize| u64::from_be_bytes(value[i * 8..i * 8 + 8].try_into().expect("three numbers"));
     Transfer { from: at(0), to: at(1), amount: at(2) }
 }

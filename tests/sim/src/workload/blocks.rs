@@ -46,25 +46,25 @@ const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
 /// The payload of a scan request that pushes an aggregate down to the stores. A remote store then replaces the rows of
-/// each response by one [`Total`], unless there is only one row.
+/// each response by one [`PartialAggregate`], unless there is only one row.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
 /// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Total {
+struct PartialAggregate {
     rows: u64,
     sum: u64,
 }
 
-impl Total {
+impl PartialAggregate {
     /// Sums up a scan result, in which each pair is either a row or a partial total that a store has computed.
-    fn of(pairs: &[KeyValue]) -> Total {
-        pairs.iter().fold(Total::default(), |total, pair| {
+    fn from_pairs(pairs: &[KeyValue]) -> PartialAggregate {
+        pairs.iter().fold(PartialAggregate::default(), |total, pair| {
             let (rows, sum) = match <[u8; 16]>::try_from(&pair.value[..]).map(u128::from_be_bytes) {
                 Ok(both) if pair.key.is_empty() => ((both >> 64) as u64, both as u64),
-                _ => (1, written_at(pair) as u64),
+                _ => (1, writer_start_ts(pair) as u64),
             };
-            Total { rows: total.rows + rows, sum: total.sum.wrapping_add(sum) }
+            PartialAggregate { rows: total.rows + rows, sum: total.sum.wrapping_add(sum) }
         })
     }
 
@@ -76,24 +76,24 @@ impl Total {
 /// A minimal stand-in for the stores' columnar scan. It returns plain key-value pairs instead of Arrow batches.
 pub struct PairScan;
 
-struct Pairs(Bytes, Vec<KeyValue>);
+struct PairChunk(Bytes, Vec<KeyValue>);
 
-fn pairs(chunk: &ScanChunk) -> &Vec<KeyValue> {
+fn chunk_pairs(chunk: &ScanChunk) -> &Vec<KeyValue> {
     chunk.downcast_ref().expect("a chunk of pairs")
 }
 
-fn pair(spec: &Bytes, key: &[u8], value: &[u8]) -> KeyValue {
+fn project_pair(spec: &Bytes, key: &[u8], value: &[u8]) -> KeyValue {
     KeyValue { key: key.to_vec().into(), value: if *spec == ONLY_KEYS { Bytes::new() } else { value.to_vec().into() } }
 }
 
 /// Returns the start timestamp of the transaction that wrote a row, or 0 for a bulk-loaded row.
-fn written_at(row: &KeyValue) -> i64 {
+fn writer_start_ts(row: &KeyValue) -> i64 {
     row.value[..].try_into().map_or(0, i64::from_be_bytes)
 }
 
-impl ScanSink for Pairs {
+impl ScanSink for PairChunk {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        self.1.push(pair(&self.0, key, value));
+        self.1.push(project_pair(&self.0, key, value));
         Ok(())
     }
     fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
@@ -103,27 +103,31 @@ impl ScanSink for Pairs {
 
 impl StoreScan for PairScan {
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String> {
-        Ok(Box::new(Pairs(spec.clone(), Vec::new())))
+        Ok(Box::new(PairChunk(spec.clone(), Vec::new())))
     }
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
         Ok((*held_spec == ONLY_KEYS && *wanted_spec == WHOLE_ROWS).then_some(WHOLE_ROWS))
     }
     fn project(&self, chunk: &ScanChunk, _: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
-        Ok(Arc::new(Vec::from_iter(pairs(chunk).iter().map(|row| pair(wanted_spec, &row.key, &row.value)))))
+        Ok(Arc::new(Vec::from_iter(
+            chunk_pairs(chunk).iter().map(|row| project_pair(wanted_spec, &row.key, &row.value)),
+        )))
     }
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
-        Ok(Arc::new(Vec::from_iter(slices.iter().flat_map(|(at, rows)| pairs(&chunks[*at])[rows.clone()].to_vec()))))
+        Ok(Arc::new(Vec::from_iter(
+            slices.iter().flat_map(|(at, rows)| chunk_pairs(&chunks[*at])[rows.clone()].to_vec()),
+        )))
     }
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
-        let greatest = pairs(chunk).iter().map(written_at).max().filter(|_| *spec == WHOLE_ROWS);
+        let greatest = chunk_pairs(chunk).iter().map(writer_start_ts).max().filter(|_| *spec == WHOLE_ROWS);
         Ok(Vec::from_iter(greatest.map(|greatest| Interval { column: 0, least: 0, greatest })))
     }
     fn bytes(&self, chunk: &ScanChunk) -> usize {
-        pairs(chunk).iter().map(Message::encoded_len).sum()
+        chunk_pairs(chunk).iter().map(Message::encoded_len).sum()
     }
     fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
-        let pairs = match pairs(chunk) {
-            rows if *fragment == TOTAL && rows.len() > 1 => vec![Total::of(rows).into_pair()],
+        let pairs = match chunk_pairs(chunk) {
+            rows if *fragment == TOTAL && rows.len() > 1 => vec![PartialAggregate::from_pairs(rows).into_pair()],
             rows => rows.clone(),
         };
         // Add a length prefix, so that the encoding is never empty, just as a real Arrow stream never is.
@@ -137,9 +141,9 @@ impl StoreScan for PairScan {
 #[derive(Default)]
 struct WorkloadState {
     stopped: bool,
-    loads: u64,
+    load_count: u64,
     /// The keys that each acknowledged bulk load has written, as a range of key numbers.
-    loaded: Vec<Range<u64>>,
+    loaded_ranges: Vec<Range<u64>>,
 }
 
 /// The workload that tests the stores' columnar cache and bulk loads.
@@ -158,7 +162,7 @@ async fn scan_with(txn: &Txn, numbers: &Range<u64>, options: ScanOptions) -> Res
     let range = KeyRange::new(key(numbers.start), key(numbers.end));
     let (mut scan, mut rows) = (txn.scan(ScanOptions { range, ..options }), Vec::new());
     while let Some(page) = scan.next_page().await? {
-        rows.extend(page.chunk.iter().flat_map(pairs).cloned());
+        rows.extend(page.chunk.iter().flat_map(chunk_pairs).cloned());
         rows.extend(page.rows.into_iter().map(|(key, value)| KeyValue { key, value }));
     }
     Ok(rows)
@@ -185,7 +189,7 @@ async fn warm_up(client: &kv::Client, environment: &mut SessionEnvironment) -> R
     Ok("replicas warmed up")
 }
 
-async fn compare(client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
+async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
     let mut txn = client.begin().await?;
     if environment.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
@@ -199,14 +203,15 @@ async fn compare(client: &kv::Client, environment: &mut SessionEnvironment) -> R
         if environment.rng.random_bool(0.7) { 0..KEYS } else { start..environment.rng.random_range(start..KEYS) + 1 };
     let spec = if environment.rng.random_bool(0.3) { ONLY_KEYS } else { WHOLE_ROWS };
     let of_blocks = scan(&txn, &numbers, Some(spec.clone())).await?;
-    let of_rows = Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| pair(&spec, &row.key, &row.value)));
+    let of_rows =
+        Vec::from_iter(scan(&txn, &numbers, None).await?.iter().map(|row| project_pair(&spec, &row.key, &row.value)));
     if of_blocks != of_rows {
         environment
             .world
             .fail(format!("at {} the column blocks of {numbers:?} differ from the row store", txn.start_ts()));
     }
-    if let Some(newest) = of_rows.iter().max_by_key(|row| written_at(row)).filter(|_| spec == WHOLE_ROWS) {
-        let intervals = vec![Interval { column: 0, least: written_at(newest), greatest: i64::MAX }];
+    if let Some(newest) = of_rows.iter().max_by_key(|row| writer_start_ts(row)).filter(|_| spec == WHOLE_ROWS) {
+        let intervals = vec![Interval { column: 0, least: writer_start_ts(newest), greatest: i64::MAX }];
         let options = ScanOptions { pushdown: Some(WHOLE_ROWS), wanted: intervals, ..Default::default() };
         let rows = scan_with(&txn, &numbers, options).await?;
         if !rows.contains(newest) {
@@ -216,14 +221,14 @@ async fn compare(client: &kv::Client, environment: &mut SessionEnvironment) -> R
     }
     let options = ScanOptions { pushdown: Some(spec.clone()), fragment: TOTAL, page_bytes: 200, ..Default::default() };
     let partial = scan_with(&txn, &numbers, options).await?;
-    if Total::of(&partial) != Total::of(&of_rows) {
+    if PartialAggregate::from_pairs(&partial) != PartialAggregate::from_pairs(&of_rows) {
         environment.world.fail(format!("at {} the stores' totals of {numbers:?} differ from the rows", txn.start_ts()));
     }
     environment
         .world
         .count("pages reduced by fragments", partial.iter().filter(|pair| pair.key.is_empty()).count() as u64);
     let key = key(environment.rng.random_range(numbers));
-    let alone = txn.get(&key).await?.map(|value| pair(&spec, &key, &value));
+    let alone = txn.get(&key).await?.map(|value| project_pair(&spec, &key, &value));
     if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {
         environment.world.fail(format!("at {} the row {key:?} differs from its column block", txn.start_ts()));
     }
@@ -231,11 +236,11 @@ async fn compare(client: &kv::Client, environment: &mut SessionEnvironment) -> R
 }
 
 impl Blocks {
-    async fn load(&self, client: &kv::Client, environment: &SessionEnvironment) -> Result<&'static str, Error> {
+    async fn bulk_load(&self, client: &kv::Client, environment: &SessionEnvironment) -> Result<&'static str, Error> {
         let numbers = {
             let mut notes = self.0.lock();
-            notes.loads += 1;
-            KEYS + notes.loads * LOAD_ROWS..KEYS + (notes.loads + 1) * LOAD_ROWS
+            notes.load_count += 1;
+            KEYS + notes.load_count * LOAD_ROWS..KEYS + (notes.load_count + 1) * LOAD_ROWS
         };
         // Scan the empty key range first. The store then caches an empty column block, which the bulk load must
         // invalidate.
@@ -248,7 +253,7 @@ impl Blocks {
             }
             loaded => loaded?,
         }
-        self.0.lock().loaded.push(numbers.clone());
+        self.0.lock().loaded_ranges.push(numbers.clone());
         if scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?.len() as u64 != LOAD_ROWS {
             environment.world.fail(format!("the load of {numbers:?} is not seen"));
         }
@@ -266,9 +271,9 @@ impl Workload<kv::Client> for Blocks {
             while !self.0.lock().stopped {
                 let done = match environment.rng.random_range(0..20) {
                     0..11 => write(&client, &mut environment).await,
-                    11 => self.load(&client, &environment).await,
+                    11 => self.bulk_load(&client, &environment).await,
                     12 => warm_up(&client, &mut environment).await,
-                    _ => compare(&client, &mut environment).await,
+                    _ => compare_scans(&client, &mut environment).await,
                 };
                 environment.world.count(done.unwrap_or("operations refused"), 1);
                 let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
@@ -278,7 +283,7 @@ impl Workload<kv::Client> for Blocks {
     }
 
     fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        let ahead = KEYS + self.0.lock().loads * LOAD_ROWS;
+        let ahead = KEYS + self.0.lock().load_count * LOAD_ROWS;
         Some(key(rng.random_range(0..KEYS) + if rng.random_bool(0.7) { 0 } else { ahead }))
     }
 
@@ -288,7 +293,7 @@ impl Workload<kv::Client> for Blocks {
 
     fn judge(self: Arc<Self>, client: kv::Client, _: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            let loaded = self.0.lock().loaded.clone();
+            let loaded = self.0.lock().loaded_ranges.clone();
             let rows = async { scan(&client.begin().await?, &(KEYS..u64::MAX), None).await };
             let rows = rows.await.map_err(|error| error.to_string())?;
             let lost = loaded

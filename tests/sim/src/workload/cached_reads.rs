@@ -9,15 +9,15 @@ use proto::KeyRange;
 const PAGE_ROWS: usize = 2;
 
 /// Returns a pseudo-random number below 4 that depends only on the transaction.
-fn draw(txn: &Txn) -> u64 {
+fn txn_random(txn: &Txn) -> u64 {
     /// 2^64 divided by the golden ratio (Fibonacci hashing).
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     txn.start_ts().0.wrapping_mul(MULTIPLIER) >> 62
 }
 
 /// For half of all transactions, returns a handle that prefers the node's own replicas.
-pub(super) fn sometimes_repeating(txn: &Txn) -> Option<Txn> {
-    (draw(txn) < 2).then(|| txn.repeating())
+pub(super) fn maybe_prefer_local(txn: &Txn) -> Option<Txn> {
+    (txn_random(txn) < 2).then(|| txn.repeating())
 }
 
 /// Returns the value of `key`.
@@ -35,7 +35,7 @@ pub(super) async fn get_many(txn: &Txn, keys: &[Bytes]) -> Result<Vec<Option<Byt
 
 /// Returns all rows of `range`. Half of all transactions scan backwards.
 pub(super) async fn scan(txn: &Txn, range: KeyRange) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    let options = SpanOptions { limit: PAGE_ROWS, reverse: draw(txn).is_multiple_of(2) };
+    let options = SpanOptions { limit: PAGE_ROWS, reverse: txn_random(txn).is_multiple_of(2) };
     let (mut rows, mut rest) = (Vec::new(), Some(range));
     while let Some(span) = rest {
         let page = match txn.scan_cached(&span, options) {

@@ -93,7 +93,7 @@ async fn scan(txn: &Txn, range: KeyRange, rows: &mut Rows) -> Result<(), Error> 
 }
 
 /// Reads the visible rows at `ts`. Those of the quiet index are read only if `with_quiet` is set.
-async fn snapshot(client: &kv::Client, ts: Timestamp, with_quiet: bool) -> Result<Rows, Error> {
+async fn read_snapshot(client: &kv::Client, ts: Timestamp, with_quiet: bool) -> Result<Rows, Error> {
     let (txn, mut rows, mut loaded) = (client.begin_at(ts), Rows::new(), Rows::new());
     for index in &[BUSY[0], BUSY[1], DIRECTORY, QUIET][..3 + usize::from(with_quiet)] {
         scan(&txn, range(*index), &mut rows).await?;
@@ -116,7 +116,7 @@ async fn read_feed(client: &kv::Client, options: FeedOptions) -> Result<Vec<Chan
 #[derive(Clone, Default)]
 struct FeedConsumer {
     /// Zero if the consumer has to start from a snapshot.
-    resolved: Timestamp,
+    resolved_ts: Timestamp,
     rows: Rows,
 }
 
@@ -126,7 +126,7 @@ impl FeedConsumer {
         let mut ranges = [BUSY[0], BUSY[1], DIRECTORY, QUIET].map(range).to_vec();
         ranges.extend(self.rows.keys().filter_map(|row| loaded_range(row)));
         let options = |ranges, since| FeedOptions { ranges, since, until, old_values: true };
-        let mut changes = read_feed(client, options(ranges, self.resolved)).await?;
+        let mut changes = read_feed(client, options(ranges, self.resolved_ts)).await?;
         let loads = Vec::from_iter(changes.iter().filter_map(|row| Some((loaded_range(&row.key)?, row.commit_ts))));
         for (range, visible_at) in loads {
             scan(&client.begin_at(visible_at), range.clone(), &mut self.rows).await?;
@@ -143,21 +143,21 @@ impl FeedConsumer {
                 Some(value) => self.rows.insert(change.key.clone(), value.clone()),
                 None => self.rows.remove(&change.key),
             };
-            if before != change.old_value || change.commit_ts <= self.resolved || change.commit_ts > until {
-                world.fail(format!("from {} to {until}, {change:?} does not follow {before:?}", self.resolved));
+            if before != change.old_value || change.commit_ts <= self.resolved_ts || change.commit_ts > until {
+                world.fail(format!("from {} to {until}, {change:?} does not follow {before:?}", self.resolved_ts));
             }
         }
-        self.resolved = until;
+        self.resolved_ts = until;
         Ok(())
     }
 
     /// Fails the run unless the consumer equals a snapshot at its resolved timestamp.
-    async fn compare(&self, client: &kv::Client, with_quiet: bool, world: &World) -> Result<(), Error> {
-        let (stored, quiet) = (snapshot(client, self.resolved, with_quiet).await?, range(QUIET));
+    async fn check_against_snapshot(&self, client: &kv::Client, with_quiet: bool, world: &World) -> Result<(), Error> {
+        let (stored, quiet) = (read_snapshot(client, self.resolved_ts, with_quiet).await?, range(QUIET));
         let mut keys = stored.keys().chain(self.rows.keys().filter(|key| with_quiet || !quiet.contains(key)));
         if let Some(key) = keys.find(|key| stored.get(*key) != self.rows.get(*key)) {
             let (stored, replayed) = (stored.get(key), self.rows.get(key));
-            world.fail(format!("at {}, {key:?} is {stored:?}, and the feed has given {replayed:?}", self.resolved));
+            world.fail(format!("at {}, {key:?} is {stored:?}, and the feed has given {replayed:?}", self.resolved_ts));
         }
         Ok(())
     }
@@ -166,9 +166,9 @@ impl FeedConsumer {
 #[derive(Default)]
 struct WorkloadState {
     stopped: bool,
-    loads: u64,
+    load_count: u64,
     /// The bulk loads that are known to be visible.
-    visible: Vec<u64>,
+    visible_loads: Vec<u64>,
     consumers: [FeedConsumer; CONSUMERS],
 }
 
@@ -181,8 +181,8 @@ impl FeedWorkload {
         let state = self.0.lock();
         match environment.rng.random_range(0..10) {
             0 if !is_quiet_time(&environment.world) => key(QUIET, environment.rng.random_range(0..KEYS)),
-            1 if !state.visible.is_empty() => {
-                let load = state.visible[state.visible.len() - 1];
+            1 if !state.visible_loads.is_empty() => {
+                let load = state.visible_loads[state.visible_loads.len() - 1];
                 key(LOADED, load * LOAD_ROWS + environment.rng.random_range(0..LOAD_ROWS))
             }
             _ => key(BUSY[environment.rng.random_range(0..BUSY.len())], environment.rng.random_range(0..KEYS)),
@@ -240,11 +240,11 @@ impl FeedWorkload {
         txn.commit(CommitOptions::default()).await.map(|_| "spilled transactions committed")
     }
 
-    async fn load(&self, client: &kv::Client) -> Result<&'static str, Error> {
+    async fn bulk_load(&self, client: &kv::Client) -> Result<&'static str, Error> {
         let load = {
             let mut state = self.0.lock();
-            state.loads += 1;
-            state.loads
+            state.load_count += 1;
+            state.load_count
         };
         let mut rows = SortedRunBuilder::default();
         (0..LOAD_ROWS).for_each(|row| rows.push(&key(LOADED, load * LOAD_ROWS + row), b"loaded"));
@@ -252,35 +252,35 @@ impl FeedWorkload {
         let txn = client.begin().await?;
         txn.put(key(DIRECTORY, load), "visible")?;
         txn.commit(CommitOptions::default()).await?;
-        self.0.lock().visible.push(load);
+        self.0.lock().visible_loads.push(load);
         Ok("files ingested")
     }
 
     /// Advances the consumer number `at` to the present, and compares it with a snapshot.
-    async fn follow(&self, client: &kv::Client, at: usize, world: &World) -> Result<&'static str, Error> {
+    async fn advance_consumer(&self, client: &kv::Client, at: usize, world: &World) -> Result<&'static str, Error> {
         let (mut consumer, stopped) = {
             let state = self.0.lock();
             (state.consumers[at].clone(), state.stopped)
         };
         let until = client.timestamp().await?;
-        let advanced = if consumer.resolved == Timestamp::ZERO {
+        let advanced = if consumer.resolved_ts == Timestamp::ZERO {
             None
         } else {
             Some(consumer.advance(client, until, world).await)
         };
         let done = match advanced {
             None | Some(Err(Error::SnapshotTooOld { .. })) => {
-                consumer = FeedConsumer { resolved: until, rows: snapshot(client, until, true).await? };
+                consumer = FeedConsumer { resolved_ts: until, rows: read_snapshot(client, until, true).await? };
                 "consumers started from a snapshot"
             }
             Some(advanced) => {
                 advanced?;
-                consumer.compare(client, stopped || !is_quiet_time(world), world).await?;
+                consumer.check_against_snapshot(client, stopped || !is_quiet_time(world), world).await?;
                 if at == 0 { "backlogs replayed" } else { "consumers compared" }
             }
         };
         let mut state = self.0.lock();
-        if state.consumers[at].resolved < until {
+        if state.consumers[at].resolved_ts < until {
             state.consumers[at] = consumer;
         }
         Ok(done)
@@ -298,9 +298,9 @@ impl Workload<kv::Client> for FeedWorkload {
                 let (action, consumer) =
                     (environment.rng.random_range(0..100), environment.rng.random_range(1..CONSUMERS));
                 let done = match action {
-                    0 => self.follow(&client, 0, &environment.world).await,
-                    1..25 => self.follow(&client, consumer, &environment.world).await,
-                    25..27 => self.load(&client).await,
+                    0 => self.advance_consumer(&client, 0, &environment.world).await,
+                    1..25 => self.advance_consumer(&client, consumer, &environment.world).await,
+                    25..27 => self.bulk_load(&client).await,
                     27..32 => self.write_large(&client, &mut environment).await,
                     _ => self.write(&client, &mut environment).await,
                 };
@@ -315,7 +315,7 @@ impl Workload<kv::Client> for FeedWorkload {
     }
 
     fn border(&self, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        let loaded = self.0.lock().loads * LOAD_ROWS;
+        let loaded = self.0.lock().load_count * LOAD_ROWS;
         Some(match rng.random_range(0..6) {
             0 => key(QUIET, rng.random_range(0..2) * KEYS / 2),
             1 => key(LOADED, loaded + rng.random_range(0..2 * LOAD_ROWS)),
@@ -335,7 +335,7 @@ impl Workload<kv::Client> for FeedWorkload {
         Box::pin(async move {
             // A consumer that has to start again from a snapshot is compared in the second pass.
             for at in 0..2 * CONSUMERS {
-                self.follow(&client, at % CONSUMERS, &world).await.map_err(|error| error.to_string())?;
+                self.advance_consumer(&client, at % CONSUMERS, &world).await.map_err(|error| error.to_string())?;
             }
             Ok(Ok(()))
         })

@@ -11,8 +11,8 @@ use kv::{CommitOptions, Error};
 use rand_chacha::ChaCha8Rng;
 
 use super::bank::{
-    ACCOUNTS, Accounts, BankContents, Outcome, Pause, account_key, balance, balances, counted, counter_key, failed,
-    number, read_all, record, record_key,
+    ACCOUNTS, Accounts, BankContents, Outcome, Pause, account_key, counter_key, decode_balance, encode_number,
+    encode_transfer, error_outcome, read_all, read_balances, read_counter, record_key,
 };
 use crate::{
     check::ledger::Transfer,
@@ -53,36 +53,36 @@ pub struct LargeClient {
 }
 
 impl LargeClient {
-    async fn holds(&self, txn: &kv::Txn, account: u64, expected: u64) -> Result<bool, Error> {
-        Ok(balance(txn.get(&account_key(account)).await?) == expected)
+    async fn has_balance(&self, txn: &kv::Txn, account: u64, expected: u64) -> Result<bool, Error> {
+        Ok(decode_balance(txn.get(&account_key(account)).await?) == expected)
     }
 
     async fn move_money(&self, id: u64, transfer: Transfer) -> Result<bool, Error> {
         let Transfer { from, to, amount } = transfer;
         let txn = self.client.begin().await?;
-        let source = balance(txn.get(&account_key(from)).await?);
-        let target = balance(txn.get(&account_key(to)).await?);
+        let source = decode_balance(txn.get(&account_key(from)).await?);
+        let target = decode_balance(txn.get(&account_key(to)).await?);
         if source < amount {
             return Ok(false);
         }
-        txn.put(account_key(from), number(source + 1))?;
+        txn.put(account_key(from), encode_number(source + 1))?;
         txn.make_room().await?;
         let place = txn.savepoint();
         // Empty the payer's account and an unrelated one, flush these writes, and then roll them back to the savepoint.
         let other = (0..ACCOUNTS).find(|account| ![from, to].contains(account)).unwrap_or_default();
-        txn.put(account_key(other), number(0))?;
-        txn.put(account_key(from), number(0))?;
+        txn.put(account_key(other), encode_number(0))?;
+        txn.put(account_key(from), encode_number(0))?;
         txn.make_room().await?;
         txn.roll_back_to(&place).await?;
-        let back = self.holds(&txn, from, source + 1).await?;
-        txn.put(account_key(from), number(source - amount))?;
-        txn.put(account_key(to), number(target + amount))?;
+        let back = self.has_balance(&txn, from, source + 1).await?;
+        txn.put(account_key(from), encode_number(source - amount))?;
+        txn.put(account_key(to), encode_number(target + amount))?;
         txn.make_room().await?;
         if id.is_multiple_of(SLOW_ONE_IN) {
             self.world.sleep(self.owner, SLOW).await;
         }
-        let ahead = self.holds(&txn, to, target + amount).await?;
-        txn.insert(record_key(id, from), record(&transfer))?;
+        let ahead = self.has_balance(&txn, to, target + amount).await?;
+        txn.insert(record_key(id, from), encode_transfer(&transfer))?;
         drop(place);
         txn.commit(CommitOptions::default()).await?;
         // A transaction that has lost its locks may read anything, but cannot commit. So check its reads only after the
@@ -109,27 +109,27 @@ impl Accounts for LargeClient {
         match self.move_money(id, transfer).await {
             Ok(true) => Outcome::Done(()),
             Ok(false) => Outcome::Refused,
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 
     async fn balances(&mut self, first: u64, pause: Pause) -> Option<BTreeMap<u64, u64>> {
-        balances(&self.client.begin().await.ok()?, first, pause).await.ok()
+        read_balances(&self.client.begin().await.ok()?, first, pause).await.ok()
     }
 
     async fn increment(&mut self, counter: u64) -> Outcome<u64> {
         let done = async {
             let txn = self.client.begin().await?;
-            let value = counted(&txn, counter).await?.unwrap_or_default() + 1;
+            let value = read_counter(&txn, counter).await?.unwrap_or_default() + 1;
             txn.delete(counter_key(counter, value - 1))?;
             txn.make_room().await?;
-            txn.put(counter_key(counter, value), number(value))?;
+            txn.put(counter_key(counter, value), encode_number(value))?;
             txn.make_room().await?;
             txn.commit(CommitOptions::default()).await.map(|_| value)
         };
         match done.await {
             Ok(value) => Outcome::Done(value),
-            Err(error) => failed(&error),
+            Err(error) => error_outcome(&error),
         }
     }
 

@@ -65,7 +65,7 @@ struct WorkloadState {
     next_value: u64,
     histories: [Vec<Operation>; KEYS],
     /// Values whose writes certainly did not happen.
-    refused: BTreeSet<u64>,
+    failed_writes: BTreeSet<u64>,
 }
 
 /// The register workload: concurrent reads and writes of single values, checked for linearizability.
@@ -90,7 +90,7 @@ impl Register {
             WriteOutcome::Unknown => world.count("writes of unknown outcome", 1),
             WriteOutcome::Refused => {
                 world.count("writes refused", 1);
-                self.0.lock().refused.insert(value);
+                self.0.lock().failed_writes.insert(value);
             }
         }
     }
@@ -105,11 +105,11 @@ impl Register {
         true
     }
 
-    fn verdict(&self, world: &World) -> Result<(), String> {
+    fn check_histories(&self, world: &World) -> Result<(), String> {
         let notes = self.0.lock();
         for (register, history) in notes.histories.iter().enumerate() {
             // Leave out refused writes, so that a read of their value is reported as impossible.
-            let refused = |op: &&Operation| matches!(op.action, Action::Write(v) if notes.refused.contains(&v));
+            let refused = |op: &&Operation| matches!(op.action, Action::Write(v) if notes.failed_writes.contains(&v));
             let happened: Vec<_> = history.iter().filter(|op| !refused(op)).copied().collect();
             world.count("operations judged", happened.len() as u64);
             linearizable::check(&happened).map_err(|reason| {
@@ -162,7 +162,7 @@ impl<C: Registers> Workload<C> for Register {
                     return Err(format!("register {register} does not answer"));
                 }
             }
-            Ok(self.verdict(&world))
+            Ok(self.check_histories(&world))
         })
     }
 }
@@ -213,7 +213,7 @@ impl Registers for kv::Client {
 /// snapshot, and the node's own follower can then answer the second. Different answers give a value never written.
 async fn read_in_snapshot(client: &kv::Client, key: Bytes) -> Result<Option<Bytes>, kv::Error> {
     let txn = client.begin().await?;
-    let Some(txn) = cached_reads::sometimes_repeating(&txn) else { return txn.get(&key).await };
+    let Some(txn) = cached_reads::maybe_prefer_local(&txn) else { return txn.get(&key).await };
     let first = cached_reads::get(&txn, key.clone()).await?;
     Ok(if cached_reads::get(&txn, key).await? == first { first } else { Some(Bytes::new()) })
 }

@@ -40,42 +40,42 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub struct RowLockWorkload {
     stopped: AtomicBool,
-    accounts: Mutex<[Account; PAIRS as usize]>,
+    expected_balances: Mutex<[ExpectedBalance; PAIRS as usize]>,
 }
 
 /// The expected total balance of a pair of accounts.
 #[derive(Clone, Copy, Debug, Default)]
-struct Account {
+struct ExpectedBalance {
     /// The sum of all deposits and withdrawals that are known to have committed.
-    sum: i64,
+    committed_sum: i64,
     /// The sums of the withdrawals and of the deposits whose outcome is unknown.
-    unknown: (i64, i64),
+    unknown_sums: (i64, i64),
 }
 
 impl RowLockWorkload {
     /// Records a deposit or withdrawal (`change`) before its commit starts. It counts as having an unknown outcome
     /// until `end` is called.
-    fn begin(&self, pair: u64, change: i64) {
-        let account = &mut self.accounts.lock()[pair as usize];
-        account.unknown.0 += change.min(0);
-        account.unknown.1 += change.max(0);
+    fn record_pending(&self, pair: u64, change: i64) {
+        let account = &mut self.expected_balances.lock()[pair as usize];
+        account.unknown_sums.0 += change.min(0);
+        account.unknown_sums.1 += change.max(0);
     }
 
     /// Records the outcome of a deposit or withdrawal. `begin` must have been called for it before its commit.
-    fn end(&self, pair: u64, change: i64, result: &Result<(), Error>) {
+    fn record_outcome(&self, pair: u64, change: i64, result: &Result<(), Error>) {
         if let Err(Error::CommitUnknown(_)) = result {
             return;
         }
-        let account = &mut self.accounts.lock()[pair as usize];
-        account.unknown.0 -= change.min(0);
-        account.unknown.1 -= change.max(0);
-        account.sum += if result.is_ok() { change } else { 0 };
+        let account = &mut self.expected_balances.lock()[pair as usize];
+        account.unknown_sums.0 -= change.min(0);
+        account.unknown_sums.1 -= change.max(0);
+        account.committed_sum += if result.is_ok() { change } else { 0 };
     }
 
     async fn commit(&self, txn: &Txn, pair: u64, change: i64) -> Result<(), Error> {
-        self.begin(pair, change);
+        self.record_pending(pair, change);
         let result = txn.commit(CommitOptions::default()).await.map(|_| ());
-        self.end(pair, change, &result);
+        self.record_outcome(pair, change, &result);
         result
     }
 }
@@ -94,26 +94,26 @@ fn key(table: u32, pair: u64) -> Bytes {
     key.into()
 }
 
-fn amount(value: Option<Bytes>) -> i64 {
+fn decode_amount(value: Option<Bytes>) -> i64 {
     // A missing account gets a hugely negative balance, so that the next check of the sum exposes it.
     value.and_then(|value| value[..].try_into().ok()).map_or(i64::MIN / 4, i64::from_be_bytes)
 }
 
-fn stored(amount: i64) -> Bytes {
+fn encode_amount(amount: i64) -> Bytes {
     Bytes::copy_from_slice(&amount.to_be_bytes())
 }
 
-fn lock(mode: RowLockMode) -> RowLock {
+fn row_lock(mode: RowLockMode) -> RowLock {
     RowLock { mode, on_locked: OnLocked::WaitFor(PATIENCE), absent: false, label: Bytes::new() }
 }
 
-async fn locked(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> {
-    let rows = txn.lock_rows(&[key], &lock(mode)).await?;
-    Ok(amount(rows.into_iter().next().and_then(|row| row.value)))
+async fn lock_and_read(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> {
+    let rows = txn.lock_rows(&[key], &row_lock(mode)).await?;
+    Ok(decode_amount(rows.into_iter().next().and_then(|row| row.value)))
 }
 
 /// Withdraws from one account of a pair. Returns whether the two accounts together had enough money.
-async fn take(
+async fn withdraw(
     guard: &RowLockWorkload,
     client: &Client,
     environment: &mut SessionEnvironment,
@@ -122,9 +122,9 @@ async fn take(
     let txn = client.begin().await?;
     let (own_side, other) =
         if environment.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
-    locked(&txn, key(0, pair), RowLockMode::Update).await?;
-    let there = locked(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
-    let beside = amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
+    lock_and_read(&txn, key(0, pair), RowLockMode::Update).await?;
+    let there = lock_and_read(&txn, key(own_side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let beside = decode_amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
     // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
     // then becomes negative.
     let withdrawal = match environment.rng.random_bool(0.6) {
@@ -137,11 +137,11 @@ async fn take(
         txn.rollback();
         return Ok(false);
     }
-    txn.put(key(own_side as u32, pair), stored(there - withdrawal))?;
+    txn.put(key(own_side as u32, pair), encode_amount(there - withdrawal))?;
     guard.commit(&txn, pair, -withdrawal).await.map(|()| true)
 }
 
-async fn give(
+async fn deposit(
     guard: &RowLockWorkload,
     client: &Client,
     environment: &mut SessionEnvironment,
@@ -152,23 +152,23 @@ async fn give(
     // Withdrawals exclude each other by locking the pair's guard row. A deposit does not need that lock, but some take
     // it in KEY SHARE mode anyway, which blocks withdrawals but not other deposits.
     if environment.rng.random_bool(0.3) {
-        locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
+        lock_and_read(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
-    let there = locked(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
+    let there = lock_and_read(&txn, key(side as u32, pair), RowLockMode::NoKeyUpdate).await?;
     let deposit = environment.rng.random_range(1..=AMOUNT_MAX);
     let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     environment.world.sleep(environment.owner, thought).await;
-    txn.put(key(side as u32, pair), stored(there + deposit))?;
+    txn.put(key(side as u32, pair), encode_amount(there + deposit))?;
     guard.commit(&txn, pair, deposit).await
 }
 
-async fn sum(client: &Client, pair: u64) -> Result<i64, Error> {
+async fn read_pair_sum(client: &Client, pair: u64) -> Result<i64, Error> {
     let keys = [key(Side::Left as u32, pair), key(Side::Right as u32, pair)];
     let found = client.begin().await?.get_many(&keys).await?;
-    Ok(found.into_iter().map(amount).sum())
+    Ok(found.into_iter().map(decode_amount).sum())
 }
 
-fn check(world: &World, pair: u64, sum: i64) {
+fn check_pair_sum(world: &World, pair: u64, sum: i64) {
     if sum < 0 {
         world.fail(format!("pair {pair} has {sum}: two have taken from it at once"));
     }
@@ -180,7 +180,7 @@ impl Workload<Client> for RowLockWorkload {
             let written = async {
                 let txn = client.begin().await?;
                 for pair in 0..PAIRS {
-                    [0, 1, 2].into_iter().try_for_each(|table| txn.put(key(table, pair), stored(0)))?;
+                    [0, 1, 2].into_iter().try_for_each(|table| txn.put(key(table, pair), encode_amount(0)))?;
                 }
                 txn.commit(CommitOptions::default()).await
             };
@@ -193,15 +193,15 @@ impl Workload<Client> for RowLockWorkload {
             while !self.stopped.load(Ordering::Relaxed) {
                 let pair = environment.rng.random_range(0..PAIRS);
                 let (event, error) = match environment.rng.random_range(0..10) {
-                    0..5 => match take(&self, &client, &mut environment, pair).await {
+                    0..5 => match withdraw(&self, &client, &mut environment, pair).await {
                         Ok(true) => ("taken under a guard", None),
                         Ok(false) => ("too little under a guard", None),
                         Err(error) => ("", Some(error)),
                     },
-                    5..8 => ("given beside a guard", give(&self, &client, &mut environment, pair).await.err()),
-                    _ => match sum(&client, pair).await {
+                    5..8 => ("given beside a guard", deposit(&self, &client, &mut environment, pair).await.err()),
+                    _ => match read_pair_sum(&client, pair).await {
                         Ok(sum) => {
-                            check(&environment.world, pair, sum);
+                            check_pair_sum(&environment.world, pair, sum);
                             ("guarded pairs read", None)
                         }
                         Err(error) => ("", Some(error)),
@@ -231,9 +231,10 @@ impl Workload<Client> for RowLockWorkload {
             // Wait until the last transactions have ended.
             world.sleep(Owner::Harness, PATIENCE + THOUGHT_MAX * 4).await;
             for pair in 0..PAIRS {
-                let Account { sum: known_accounts, unknown } = self.accounts.lock()[pair as usize];
-                let sum = sum(&client, pair).await.map_err(|error| error.to_string())?;
-                check(&world, pair, sum);
+                let ExpectedBalance { committed_sum: known_accounts, unknown_sums: unknown } =
+                    self.expected_balances.lock()[pair as usize];
+                let sum = read_pair_sum(&client, pair).await.map_err(|error| error.to_string())?;
+                check_pair_sum(&world, pair, sum);
                 if sum < known_accounts + unknown.0 || sum > known_accounts + unknown.1 {
                     return Ok(Err(format!(
                         "pair {pair} has {sum}, should have {known_accounts}, give or take {unknown:?}"
@@ -244,7 +245,7 @@ impl Workload<Client> for RowLockWorkload {
             // session had locked.
             let txn = client.begin().await.map_err(|error| error.to_string())?;
             for pair in 0..PAIRS {
-                locked(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;
+                lock_and_read(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;
             }
             txn.rollback();
             Ok(Ok(()))

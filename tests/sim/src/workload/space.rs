@@ -41,7 +41,7 @@ impl Application for PublicKvApplication {
         let swapped = self.0.clone();
         Box::pin(async move {
             let service = floor.node.public_kv().ok_or("the node does not run")?;
-            Ok(PublicKvClient { service, swapped, world: floor.world })
+            Ok(PublicKvClient { service, swap_history: swapped, world: floor.world })
         })
     }
 }
@@ -50,14 +50,14 @@ impl Application for PublicKvApplication {
 #[derive(Clone)]
 pub struct PublicKvClient {
     service: PublicKv,
-    swapped: SwapHistory,
+    swap_history: SwapHistory,
     world: World,
 }
 
 impl PublicKvClient {
-    fn judge(&self, register: usize, found: Option<Bytes>) {
+    fn check_swap(&self, register: usize, found: Option<Bytes>) {
         self.world.count("registers swapped", 1);
-        if !self.swapped.lock().insert((register, found.clone())) {
+        if !self.swap_history.lock().insert((register, found.clone())) {
             self.world.fail(format!("register {register}: two swaps have found {found:?}"));
         }
     }
@@ -68,7 +68,7 @@ fn key(register: usize) -> Bytes {
     Bytes::from(format!("{}register", (b'a' + 6 * register as u8) as char))
 }
 
-fn outcome(result: Result<(), SpaceError>) -> WriteOutcome {
+fn write_outcome(result: Result<(), SpaceError>) -> WriteOutcome {
     match result {
         Ok(()) => WriteOutcome::Done,
         Err(SpaceError::Kv(Error::CommitUnknown(_))) => WriteOutcome::Unknown,
@@ -81,7 +81,7 @@ impl Registers for PublicKvClient {
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome {
         let (key, value) = (key(register), Bytes::copy_from_slice(&value.to_be_bytes()));
         if value.last().is_some_and(|last| last % 2 == 0) {
-            return outcome(self.service.write(NAME, &[(key, Some(value))]).await);
+            return write_outcome(self.service.write(NAME, &[(key, Some(value))]).await);
         }
         let there = match self.service.get(NAME, std::slice::from_ref(&key)).await {
             Ok(there) => there.into_iter().next().flatten(),
@@ -90,10 +90,10 @@ impl Registers for PublicKvClient {
         match self.service.compare_and_swap(NAME, &key, there.as_ref(), Some(&value)).await {
             Ok(Err(_)) => WriteOutcome::Refused,
             Ok(Ok(())) => {
-                self.judge(register, there);
+                self.check_swap(register, there);
                 WriteOutcome::Done
             }
-            Err(error) => outcome(Err(error)),
+            Err(error) => write_outcome(Err(error)),
         }
     }
 

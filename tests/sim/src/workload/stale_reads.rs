@@ -60,11 +60,11 @@ pub fn rules() -> node::Rules {
 #[derive(Clone)]
 struct PastSnapshot {
     ts: Timestamp,
-    taken: Duration,
+    taken_at: Duration,
     /// The number of bank transfers that had been acknowledged when this snapshot's timestamp was taken.
-    acknowledged: usize,
+    acknowledged_count: usize,
     /// The balances that the first read at this timestamp saw.
-    seen: Option<BTreeMap<u64, u64>>,
+    first_balances: Option<BTreeMap<u64, u64>>,
 }
 
 #[derive(Default)]
@@ -73,8 +73,8 @@ struct WorkloadState {
     next_transfer: u64,
     next_load: u64,
     /// The id and payer of each acknowledged transfer.
-    acknowledged: Vec<(u64, u64)>,
-    moments: VecDeque<PastSnapshot>,
+    acknowledged_transfers: Vec<(u64, u64)>,
+    past_snapshots: VecDeque<PastSnapshot>,
 }
 
 /// The historical read workload: reads at a past timestamp must give the same result on any replica at any time.
@@ -92,20 +92,23 @@ enum ReadMethod {
     CachedSpans,
 }
 
-async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::Error> {
+async fn read_balances(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::Error> {
     let mut seen = BTreeMap::new();
     match way {
         ReadMethod::OneByOne => {
             for account in 0..ACCOUNTS {
                 seen.extend(
-                    txn.get(&bank::account_key(account)).await?.map(|value| (account, bank::balance(Some(value)))),
+                    txn.get(&bank::account_key(account))
+                        .await?
+                        .map(|value| (account, bank::decode_balance(Some(value)))),
                 );
             }
         }
         ReadMethod::Together => {
             let keys: Vec<Bytes> = (0..ACCOUNTS).map(bank::account_key).collect();
             let values = txn.get_many(&keys).await?;
-            let numbers = (0..).zip(values).filter_map(|(account, value)| Some((account, bank::balance(Some(value?)))));
+            let numbers =
+                (0..).zip(values).filter_map(|(account, value)| Some((account, bank::decode_balance(Some(value?)))));
             seen.extend(numbers);
         }
         ReadMethod::Scan => {
@@ -114,7 +117,9 @@ async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::
                 let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
                 while let Some(page) = scan.next_page().await? {
                     seen.extend(
-                        page.rows.iter().map(|(key, value)| (bank::record_id(key), bank::balance(Some(value.clone())))),
+                        page.rows
+                            .iter()
+                            .map(|(key, value)| (bank::record_id(key), bank::decode_balance(Some(value.clone())))),
                     );
                 }
             }
@@ -124,13 +129,15 @@ async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::
                 let accounts = (table..ACCOUNTS).step_by(TABLES as usize);
                 let keys: Vec<Bytes> = accounts.clone().map(bank::account_key).collect();
                 let values = accounts.zip(cached_reads::get_many(txn, &keys).await?);
-                seen.extend(values.filter_map(|(account, value)| Some((account, bank::balance(Some(value?))))));
+                seen.extend(values.filter_map(|(account, value)| Some((account, bank::decode_balance(Some(value?))))));
             }
         }
         ReadMethod::CachedSpans => {
             for table in 0..TABLES {
                 let rows = cached_reads::scan(txn, bank::index_range(table, 1)).await?;
-                seen.extend(rows.into_iter().map(|(key, value)| (bank::record_id(&key), bank::balance(Some(value)))));
+                seen.extend(
+                    rows.into_iter().map(|(key, value)| (bank::record_id(&key), bank::decode_balance(Some(value)))),
+                );
             }
         }
     }
@@ -154,12 +161,12 @@ impl StaleReadWorkload {
         };
         if let Outcome::Done(()) = client.transfer(id, Transfer { from, to, amount }).await {
             environment.world.count("transfers", 1);
-            self.0.lock().acknowledged.push((id, from));
+            self.0.lock().acknowledged_transfers.push((id, from));
         }
     }
 
     /// Bulk-loads a row at a transaction's snapshot, as CREATE INDEX does, and checks that the transaction sees it.
-    async fn load(&self, client: &kv::Client, environment: &SessionEnvironment) {
+    async fn bulk_load(&self, client: &kv::Client, environment: &SessionEnvironment) {
         let id = {
             let mut notes = self.0.lock();
             notes.next_load += 1;
@@ -170,7 +177,7 @@ impl StaleReadWorkload {
             let txn = client.begin().await?.repeating();
             cached_reads::get(&txn, key.clone()).await?;
             let mut rows = kv::SortedRunBuilder::default();
-            rows.push(&key, &bank::number(id));
+            rows.push(&key, &bank::encode_number(id));
             txn.load_at(txn.start_ts(), rows.sort()?).await?;
             cached_reads::get(&txn, key.clone()).await
         };
@@ -182,27 +189,32 @@ impl StaleReadWorkload {
     }
 
     /// Takes a current timestamp and records it for later reads.
-    async fn take_moment(&self, client: &kv::Client, environment: &SessionEnvironment) {
-        let (acknowledged, taken) = (self.0.lock().acknowledged.len(), environment.world.now());
+    async fn record_snapshot(&self, client: &kv::Client, environment: &SessionEnvironment) {
+        let (acknowledged, taken) = (self.0.lock().acknowledged_transfers.len(), environment.world.now());
         let Ok(ts) = client.timestamp().await else { return };
         let mut notes = self.0.lock();
-        notes.moments.retain(|moment| taken.saturating_sub(moment.taken) < AGE_MAX);
-        notes.moments.push_back(PastSnapshot { ts, taken, acknowledged, seen: None });
+        notes.past_snapshots.retain(|moment| taken.saturating_sub(moment.taken_at) < AGE_MAX);
+        notes.past_snapshots.push_back(PastSnapshot {
+            ts,
+            taken_at: taken,
+            acknowledged_count: acknowledged,
+            first_balances: None,
+        });
     }
 
     /// Picks a previously recorded snapshot timestamp, and some bank transfers that a read at that timestamp must see.
-    fn pick(&self, environment: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
+    fn pick_snapshot(&self, environment: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
         let (now, young) = (environment.world.now(), environment.rng.random_bool(0.5));
         let age = if young { YOUNG } else { AGE_MAX };
         let notes = self.0.lock();
-        let fit = || notes.moments.iter().filter(|moment| now.saturating_sub(moment.taken) < age);
+        let fit = || notes.past_snapshots.iter().filter(|moment| now.saturating_sub(moment.taken_at) < age);
         let chosen = fit().nth(environment.rng.random_range(0..fit().count().max(1)))?.clone();
-        let before = &notes.acknowledged[..chosen.acknowledged];
+        let before = &notes.acknowledged_transfers[..chosen.acknowledged_count];
         Some((chosen, before[before.len().saturating_sub(SOUGHT)..].to_vec()))
     }
 
-    async fn look_back(&self, client: &kv::Client, environment: &mut SessionEnvironment) {
-        let Some((moment, sought)) = self.pick(environment) else { return };
+    async fn read_past_snapshot(&self, client: &kv::Client, environment: &mut SessionEnvironment) {
+        let Some((moment, sought)) = self.pick_snapshot(environment) else { return };
         let is_cached = environment.rng.random_bool(0.3);
         let near = !is_cached && environment.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
@@ -216,7 +228,7 @@ impl StaleReadWorkload {
             ),
         };
         let looked = async {
-            let seen = look(&txn, way).await?;
+            let seen = read_balances(&txn, way).await?;
             let keys: Vec<Bytes> = sought.iter().map(|(id, from)| bank::record_key(*id, *from)).collect();
             Ok::<_, kv::Error>((seen, txn.get_many(&keys).await?))
         };
@@ -233,7 +245,7 @@ impl StaleReadWorkload {
         let missing = sought.iter().zip(records).find(|(_, record)| record.is_none());
         let judged = ledger::check_snapshot(&seen, ACCOUNTS, INITIAL).and_then(|()| match missing {
             Some(((id, _), _)) => Err(format!("transfer {id} was acknowledged before and is not there")),
-            None => self.agrees(&moment, seen, &environment.world),
+            None => self.check_repeatable(&moment, seen, &environment.world),
         });
         if let Err(reason) = judged {
             environment.world.fail(format!("at {}, near {near}, {way:?}: {reason}", moment.ts));
@@ -241,12 +253,12 @@ impl StaleReadWorkload {
     }
 
     /// Checks that the balances `seen` equal those that the first read at the same timestamp returned.
-    fn agrees(&self, moment: &PastSnapshot, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
+    fn check_repeatable(&self, moment: &PastSnapshot, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
         let mut notes = self.0.lock();
-        let Some(existing) = notes.moments.iter_mut().find(|candidate| candidate.ts == moment.ts) else {
+        let Some(existing) = notes.past_snapshots.iter_mut().find(|candidate| candidate.ts == moment.ts) else {
             return Ok(());
         };
-        let first = existing.seen.get_or_insert_with(|| seen.clone());
+        let first = existing.first_balances.get_or_insert_with(|| seen.clone());
         world.count("looks that agree", 1);
         if *first == seen { Ok(()) } else { Err(format!("{seen:?} is seen now, {first:?} was before")) }
     }
@@ -262,9 +274,9 @@ impl Workload<kv::Client> for StaleReadWorkload {
             while !self.0.lock().stopped {
                 match environment.rng.random_range(0..10) {
                     0..4 => self.transfer(&mut client, &mut environment).await,
-                    4 if environment.rng.random_bool(0.2) => self.load(&client, &environment).await,
-                    4 => self.take_moment(&client, &environment).await,
-                    _ => self.look_back(&client, &mut environment).await,
+                    4 if environment.rng.random_bool(0.2) => self.bulk_load(&client, &environment).await,
+                    4 => self.record_snapshot(&client, &environment).await,
+                    _ => self.read_past_snapshot(&client, &mut environment).await,
                 }
                 let pause = environment.rng.random_range(Duration::ZERO..PAUSE_MAX);
                 environment.world.sleep(environment.owner, pause).await;
@@ -283,7 +295,7 @@ impl Workload<kv::Client> for StaleReadWorkload {
     fn judge(self: Arc<Self>, client: kv::Client, _: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             let ts = client.timestamp().await.map_err(|e| e.to_string())?;
-            let seen = look(&client.begin_near(ts), ReadMethod::Together).await.map_err(|e| e.to_string())?;
+            let seen = read_balances(&client.begin_near(ts), ReadMethod::Together).await.map_err(|e| e.to_string())?;
             Ok(ledger::check_snapshot(&seen, ACCOUNTS, INITIAL))
         })
     }

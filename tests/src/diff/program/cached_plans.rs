@@ -32,10 +32,10 @@ pub fn cause(comparison: &Comparison) -> Option<usize> {
 /// Returns whether a step runs PL/pgSQL: through the objects that it uses, or the triggers, defaults, policies and
 /// rules of the tables that it writes.
 fn runs_plpgsql(steps: &[Step], at: usize) -> bool {
-    let own_effects = expand(steps, steps[at].tree.effects());
+    let own_effects = expand_effects(steps, steps[at].tree.effects());
     let is_attached = |effect: &&Effect| match effect {
         Effect::Writes(table) => {
-            expand(steps, effects_of_steps_with(steps, &Effect::AttachesTo(*table))).contains(&&Effect::PlPgSql)
+            expand_effects(steps, effects_of_steps_with(steps, &Effect::AttachesTo(*table))).contains(&&Effect::PlPgSql)
         }
         _ => false,
     };
@@ -48,7 +48,7 @@ fn effects_of_steps_with<'a>(steps: &'a [Step], effect: &Effect) -> Vec<&'a Effe
 
 /// Completes a list of a statement's effects (`effects`). For each function, view or prepared statement that is used,
 /// adds the effects of its body, recursively.
-fn expand<'a>(steps: &'a [Step], mut effects: Vec<&'a Effect>) -> Vec<&'a Effect> {
+fn expand_effects<'a>(steps: &'a [Step], mut effects: Vec<&'a Effect>) -> Vec<&'a Effect> {
     let mut next = 0;
     while let Some(&effect) = effects.get(next) {
         if let Effect::Uses(name) = effect

@@ -57,7 +57,7 @@ const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "400
 /// unspecified which one is reported.
 const STATEMENT_ERRORS: [&str; 5] = ["42", "2B", "3F", "55", "25006"];
 
-fn is_in(group: &[&str], state: &str) -> bool {
+fn matches_sqlstate_group(group: &[&str], state: &str) -> bool {
     group.iter().any(|prefix| state.starts_with(prefix))
 }
 
@@ -67,17 +67,19 @@ pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
     // If PostgreSQL reports an open cursor on the table (55006), FlareDB may report another error instead. Its DDL
     // reads the table's rows before it checks for open cursors, and that read may fail first.
-    let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
+    let both_in = |group: &[&str]| {
+        (a == "0A000" || a == "55006" || matches_sqlstate_group(group, a)) && matches_sqlstate_group(group, b)
+    };
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
 
-fn agree(theirs: &Event, ours: &Event) -> bool {
+fn events_agree(theirs: &Event, ours: &Event) -> bool {
     theirs.step == ours.step && answers_agree(theirs.answer.as_ref(), ours.answer.as_ref())
 }
 
 /// Returns the number of leading events that are equivalent in the two runs.
 pub fn common_prefix(theirs: &Trace, ours: &Trace) -> usize {
-    theirs.events.iter().zip(&ours.events).take_while(|(a, b)| agree(a, b)).count()
+    theirs.events.iter().zip(&ours.events).take_while(|(a, b)| events_agree(a, b)).count()
 }
 
 /// The runs of one test program on PostgreSQL and on FlareDB.
@@ -110,16 +112,16 @@ impl Comparison {
         };
         // Find the step at which the runs diverge. If the two events belong to different steps, a step that was waiting
         // for a lock has finished on only one of the servers.
-        let step = if self.waiters(at).contains(&ours.step) { ours.step } else { theirs.step };
+        let step = if self.waiting_steps(at).contains(&ours.step) { ours.step } else { theirs.step };
         let outcomes = [theirs, ours].map(|event| match event.answer.as_ref().filter(|_| event.step == step) {
             None => WAIT,
             Some(Answer::Refused(state, _)) => state,
             Some(_) => SUCCESS,
         });
-        if let Some(reason) = self.unspecified(at, step, outcomes) {
+        if let Some(reason) = self.unspecified_reason(at, step, outcomes) {
             return Verdict::Unspecified(reason, step);
         }
-        if let Some(second) = (0..=at).find_map(|events| self.waiters(events).get(1).copied()) {
+        if let Some(second) = (0..=at).find_map(|events| self.waiting_steps(events).get(1).copied()) {
             return Verdict::Unspecified("the order of two waiting sessions", second);
         }
         if let Some(begin) = self.serializable_conflict(at, step, outcomes) {
@@ -152,7 +154,7 @@ impl Comparison {
 
     /// Returns the steps that are waiting for a lock at one point of PostgreSQL's run. `events` is the number of events
     /// before that point.
-    fn waiters(&self, events: usize) -> Vec<usize> {
+    fn waiting_steps(&self, events: usize) -> Vec<usize> {
         let mut waiters = Vec::new();
         for event in &self.postgres.events[..events] {
             waiters.retain(|step| *step != event.step);
@@ -161,7 +163,7 @@ impl Comparison {
         waiters
     }
 
-    fn unspecified(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<&'static str> {
+    fn unspecified_reason(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<&'static str> {
         let steps = &self.flaredb.steps;
         let errors = [&self.postgres, &self.flaredb].map(|trace| trace.error(step));
         if missing_feature(self.flaredb.answer(step)).is_some() && self.flaredb.has_waited(step) {
@@ -172,7 +174,7 @@ impl Comparison {
         }
         let skips = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::SkipsLocked(_)));
         let meets_lock = skips || outcomes.iter().any(|outcome| LOCK_CONFLICTS.contains(outcome));
-        if meets_lock && self.waiters(at).iter().any(|waiter| *waiter != step) {
+        if meets_lock && self.waiting_steps(at).iter().any(|waiter| *waiter != step) {
             return Some("the locks that a waiting statement holds already");
         }
         if outcomes.contains(&WAIT) && errors.iter().all(Option::is_some) {
@@ -181,13 +183,13 @@ impl Comparison {
         if outcomes[0] == WAIT && self.names_sibling_of_detached(step) {
             return Some("the parent's lock, which PostgreSQL takes only if it has not cached a partition's bound");
         }
-        if matches!(outcomes[0], WAIT | "55P03") && self.is_reader_beside_reindex(step) {
+        if matches!(outcomes[0], WAIT | "55P03") && self.is_reader_during_reindex(step) {
             return Some("the locks of indexes, by which PostgreSQL's REINDEX and readers wait for each other");
         }
         let has_release =
             || steps[..step].iter().any(|other| other.tree.effects().contains(&&Effect::ReleasesSavepoint));
         let has_same_answer = self.postgres.answer(step) == self.flaredb.answer(step);
-        if outcomes[0] == WAIT && self.waiters(at).contains(&step) && has_same_answer && has_release() {
+        if outcomes[0] == WAIT && self.waiting_steps(at).contains(&step) && has_same_answer && has_release() {
             return Some("how long PostgreSQL waits for a row lock of a released savepoint");
         }
         let is_definition = steps[step].tree.effects().iter().any(|effect| matches!(effect, Effect::Defines(_)));
@@ -211,7 +213,7 @@ impl Comparison {
 
     /// Returns whether one session runs REINDEX on a table that a concurrent session does not write. One of the two is
     /// the statement at `step`, and the other is any open transaction of another session.
-    fn is_reader_beside_reindex(&self, step: usize) -> bool {
+    fn is_reader_during_reindex(&self, step: usize) -> bool {
         let (own_effects, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
         [(&own_effects, &others), (&others, &own_effects)].into_iter().any(|(rebuilder, reader)| {
             rebuilder
@@ -261,10 +263,10 @@ impl Comparison {
                 _ => line(step.to_string()),
             }
             if differs {
-                line(format!("  -- PostgreSQL: {}", describe(theirs, ours, at)));
-                line(format!("  -- FlareDB:    {}", describe(ours, theirs, at)));
+                line(format!("  -- PostgreSQL: {}", describe_outcome(theirs, ours, at)));
+                line(format!("  -- FlareDB:    {}", describe_outcome(ours, theirs, at)));
             } else if is_same_error || theirs.has_waited(at) {
-                line(format!("  -- both: {}", describe(theirs, &Trace::default(), at)));
+                line(format!("  -- both: {}", describe_outcome(theirs, &Trace::default(), at)));
             }
         }
         self.corruption.iter().for_each(|finding| line(format!("-- {finding}")));
@@ -283,7 +285,7 @@ const ANSWER_WIDTH_MAX: usize = 400;
 
 /// Describes the outcome of a step on one server (`trace`), for a report. Rows that both servers returned are only
 /// counted, not listed.
-fn describe(trace: &Trace, other: &Trace, step: usize) -> String {
+fn describe_outcome(trace: &Trace, other: &Trace, step: usize) -> String {
     let answer = match (trace.answer(step), other.answer(step)) {
         (Some(Answer::Rows(header, rows)), _) if rows.is_empty() => header.join(", "),
         (Some(Answer::Rows(header, rows)), Some(Answer::Rows(_, other))) if rows == other => header.join(", "),

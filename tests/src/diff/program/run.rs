@@ -59,20 +59,20 @@ pub struct Summary {
 }
 
 impl Summary {
-    fn note(&mut self, label: String, seed: u64) {
+    fn record_label(&mut self, label: String, seed: u64) {
         self.seeds.entry(label).or_default().push(seed);
     }
 
-    fn count(&mut self, Comparison { postgres, flaredb, .. }: &Comparison, seed: u64) {
+    fn count_comparison(&mut self, Comparison { postgres, flaredb, .. }: &Comparison, seed: u64) {
         for event in &flaredb.events[..common_prefix(postgres, flaredb)] {
             self.statements += usize::from(event.answer.is_some());
             self.waits += usize::from(event.answer.is_none());
             if let Some(Answer::Refused(state, _)) = &event.answer {
                 self.errors += 1;
                 if let Some(feature) = missing_feature(event.answer.as_ref()) {
-                    self.note(format!("refused: {feature}"), seed);
+                    self.record_label(format!("refused: {feature}"), seed);
                 } else if let Some(theirs) = postgres.error(event.step).filter(|theirs| *theirs != state.as_str()) {
-                    self.note(format!("both fail: {state} instead of {theirs}"), seed);
+                    self.record_label(format!("both fail: {state} instead of {theirs}"), seed);
                 }
             }
         }
@@ -102,10 +102,10 @@ async fn start_postgres() -> Result<Postgres> {
     Ok(postgres)
 }
 
-struct Run<'a> {
+struct ProgramRunner<'a> {
     options: Options,
     summary: Mutex<Summary>,
-    found: &'a (dyn Fn(&str) + Sync),
+    on_finding: &'a (dyn Fn(&str) + Sync),
 }
 
 /// Generates one program per seed, and compares its runs on PostgreSQL and FlareDB. Calls `found` at once with the
@@ -115,7 +115,7 @@ pub async fn compare_programs(
     options: Options,
     found: &(dyn Fn(&str) + Sync),
 ) -> Result<Summary> {
-    let run = Run { options, summary: Mutex::default(), found };
+    let run = ProgramRunner { options, summary: Mutex::default(), on_finding: found };
     let (postgres, seeds) = (start_postgres().await?, Mutex::new(seeds));
     let next_seed = || seeds.lock().next();
     let (postgres, shared, next_seed) = (&postgres, &run, &next_seed);
@@ -123,8 +123,8 @@ pub async fn compare_programs(
         let mut tester = Tester::new(postgres, worker).await?;
         while let Some(seed) = next_seed() {
             shared.summary.lock().programs += 1;
-            if let Err(error) = shared.examine(&mut tester, seed).await {
-                shared.fail(seed, "a server does not go on", &format!("-- {error:#}\n"));
+            if let Err(error) = shared.test_seed(&mut tester, seed).await {
+                shared.record_failure(seed, "a server does not go on", &format!("-- {error:#}\n"));
             }
         }
         anyhow::Ok(())
@@ -133,8 +133,8 @@ pub async fn compare_programs(
     Ok(run.summary.into_inner())
 }
 
-impl Run<'_> {
-    async fn examine(&self, tester: &mut Tester, seed: u64) -> Result<()> {
+impl ProgramRunner<'_> {
+    async fn test_seed(&self, tester: &mut Tester, seed: u64) -> Result<()> {
         let mut program = generate(seed, self.options.columnar);
         for round in 0..ROUNDS_MAX {
             let reference = tester.reference(&program).await?;
@@ -142,16 +142,16 @@ impl Run<'_> {
             let verdict = tester.verdict(&program, &comparison).await?;
             if round == 0 {
                 let mut summary = self.summary.lock();
-                summary.count(&comparison, seed);
+                summary.count_comparison(&comparison, seed);
                 summary.equal += usize::from(verdict == Verdict::Equal);
             }
             let cause = match verdict {
                 Verdict::Equal => None,
                 Verdict::Unspecified(reason, step) => {
-                    self.accept(seed, format!("left open: {reason}"), &comparison);
+                    self.record_known_difference(seed, format!("left open: {reason}"), &comparison);
                     Some(step)
                 }
-                Verdict::Different(..) => self.classify(tester, seed, &program, comparison).await?,
+                Verdict::Different(..) => self.shrink_and_record(tester, seed, &program, comparison).await?,
             };
             let Some(cause) = cause.filter(|&at| at < program.len()) else { break };
             let session = program[cause].session;
@@ -166,7 +166,7 @@ impl Run<'_> {
 
     /// Shrinks a program on which the servers differ, and records the result. If the outcome is unspecified, returns
     /// the position of the step that caused it. Returns `None` for a real failure.
-    async fn classify(
+    async fn shrink_and_record(
         &self,
         tester: &mut Tester,
         seed: u64,
@@ -176,13 +176,13 @@ impl Run<'_> {
         let suspects = Vec::from_iter(cached_plans::cause(&comparison));
         let mut shrinker = Shrinker::new(tester, program.to_vec(), comparison);
         if !shrinker.repeats().await? {
-            (self.found)(&format!(
+            (self.on_finding)(&format!(
                 "-- does not repeat: {}\n{}",
-                command(seed, self.options.columnar),
+                replay_command(seed, self.options.columnar),
                 shrinker.comparison.script()
             ));
             let mut summary = self.summary.lock();
-            summary.note("FAILED once: a difference that does not repeat".to_owned(), seed);
+            summary.record_label("FAILED once: a difference that does not repeat".to_owned(), seed);
             summary.races += 1;
             return Ok(None);
         }
@@ -194,7 +194,11 @@ impl Run<'_> {
         }
         let (program, origins, comparison) = (shrinker.program, shrinker.origins, shrinker.comparison);
         if cause.is_some() {
-            self.accept(seed, "left open: when PL/pgSQL analyses a statement again".to_owned(), &comparison);
+            self.record_known_difference(
+                seed,
+                "left open: when PL/pgSQL analyses a statement again".to_owned(),
+                &comparison,
+            );
             return Ok(cause);
         }
         // The program calls a counter function (1, 2, 3, …), so the order in which rows are visited decides which row
@@ -204,39 +208,43 @@ impl Run<'_> {
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
         {
-            self.accept(seed, "left open: which row draws which number".to_owned(), &comparison);
+            self.record_known_difference(seed, "left open: which row draws which number".to_owned(), &comparison);
             return Ok(Some(origins[at]));
         }
         match tester.verdict(&program, &comparison).await? {
             Verdict::Equal => unreachable!("shrinking keeps a difference"),
             Verdict::Unspecified(reason, step) => {
-                self.accept(seed, format!("left open: {reason}"), &comparison);
+                self.record_known_difference(seed, format!("left open: {reason}"), &comparison);
                 Ok(origins.get(step).or(origins.last()).copied())
             }
             Verdict::Different(symptom, _) => {
-                self.fail(seed, &symptom.to_string(), &comparison.script());
+                self.record_failure(seed, &symptom.to_string(), &comparison.script());
                 Ok(None)
             }
         }
     }
 
-    fn accept(&self, seed: u64, label: String, comparison: &Comparison) {
+    fn record_known_difference(&self, seed: u64, label: String, comparison: &Comparison) {
         if self.options.shows_known {
-            (self.found)(&format!("-- {label}: {}\n{}", command(seed, self.options.columnar), comparison.script()));
+            (self.on_finding)(&format!(
+                "-- {label}: {}\n{}",
+                replay_command(seed, self.options.columnar),
+                comparison.script()
+            ));
         }
-        self.summary.lock().note(label, seed);
+        self.summary.lock().record_label(label, seed);
     }
 
-    fn fail(&self, seed: u64, symptom: &str, script: &str) {
-        let text = format!("-- {symptom}: {}\n{script}", command(seed, self.options.columnar));
-        (self.found)(&text);
+    fn record_failure(&self, seed: u64, symptom: &str, script: &str) {
+        let text = format!("-- {symptom}: {}\n{script}", replay_command(seed, self.options.columnar));
+        (self.on_finding)(&text);
         let mut summary = self.summary.lock();
-        summary.note(format!("FAILED: {symptom}"), seed);
+        summary.record_label(format!("FAILED: {symptom}"), seed);
         summary.failures.push(text);
     }
 }
 
-fn command(seed: u64, columnar: &str) -> String {
+fn replay_command(seed: u64, columnar: &str) -> String {
     format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 

@@ -160,7 +160,12 @@ impl Server {
                 steps.pop();
             }
         }
-        let mut scheduler = Scheduler { server: self, reference, trace: Trace::default(), running: Vec::new() };
+        let mut scheduler = StepScheduler {
+            server: self,
+            reference_trace: reference,
+            trace: Trace::default(),
+            running_steps: Vec::new(),
+        };
         scheduler.run(steps, variant).await?;
         let relations = match reference {
             Some(reference) => reference.relations.clone(),
@@ -198,15 +203,15 @@ impl Server {
     }
 }
 
-struct Scheduler<'a> {
+struct StepScheduler<'a> {
     server: &'a Server,
-    reference: Option<&'a Trace>,
+    reference_trace: Option<&'a Trace>,
     trace: Trace,
     /// The steps that are still running: the position of each in the program, and the task that awaits its answer.
-    running: Vec<(usize, JoinHandle<Answer>)>,
+    running_steps: Vec<(usize, JoinHandle<Answer>)>,
 }
 
-impl Scheduler<'_> {
+impl StepScheduler<'_> {
     fn session(&self, step: usize) -> &Arc<Session> {
         &self.server.sessions[&self.trace.steps[step].session]
     }
@@ -215,9 +220,10 @@ impl Scheduler<'_> {
     async fn run(&mut self, steps: Vec<Step>, variant: Option<Variant>) -> Result<()> {
         let mut queue: Vec<usize> = (self.trace.steps.len()..).take(steps.len()).collect();
         self.trace.steps.extend(steps);
-        while !(self.trace.is_broken() || queue.is_empty() && self.running.is_empty()) {
+        while !(self.trace.is_broken() || queue.is_empty() && self.running_steps.is_empty()) {
             let steps = &self.trace.steps;
-            let is_idle = |&step: &usize| self.running.iter().all(|(at, _)| steps[*at].session != steps[step].session);
+            let is_idle =
+                |&step: &usize| self.running_steps.iter().all(|(at, _)| steps[*at].session != steps[step].session);
             let next = queue.iter().position(is_idle).map(|at| queue.remove(at));
             if let Some(step) = next {
                 if let Some(variant) = variant {
@@ -225,9 +231,9 @@ impl Scheduler<'_> {
                 }
                 let (session, Step { tree, action, .. }) = (Arc::clone(self.session(step)), steps[step].clone());
                 let task = async move { session.send(&tree.sql(0), &action).await };
-                self.running.push((step, tokio::runtime::Handle::current().spawn(task)));
+                self.running_steps.push((step, tokio::runtime::Handle::current().spawn(task)));
             }
-            let mut events = self.settle(next).await?;
+            let mut events = self.wait_until_done_or_blocked(next).await?;
             events.sort_by_key(|event| (Some(event.step) != next, event.step));
             self.trace.events.extend(events);
         }
@@ -251,28 +257,28 @@ impl Scheduler<'_> {
     /// Collects answers until every step that is still running waits for a lock. `new_step` is the step that was just
     /// started. It is `None` if no step could start because of a deadlock; this then waits for at least one step to
     /// end.
-    async fn settle(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
+    async fn wait_until_done_or_blocked(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
         let (mut events, mut sightings, watch) = (Vec::new(), 0, Stopwatch::start());
-        while !self.running.is_empty() {
+        while !self.running_steps.is_empty() {
             let (interval, needed) = if self.expects_waits(new_step) { EAGER_POLL } else { LAZY_POLL };
-            let first = select_all(self.running.iter_mut().map(|(_, task)| task));
+            let first = select_all(self.running_steps.iter_mut().map(|(_, task)| task));
             let ended = timeout(interval.max(watch.elapsed() / 4), first).await.map(|(answer, at, _)| (answer, at));
             if let Ok((answer, at)) = ended {
-                events.push(Event { step: self.running.remove(at).0, answer: Some(answer?) });
+                events.push(Event { step: self.running_steps.remove(at).0, answer: Some(answer?) });
                 sightings = 0;
             } else if watch.elapsed() > PATIENCE {
                 let answer = Some(Answer::Lost(format!("no answer within {PATIENCE:?}")));
-                events.extend(self.running.drain(..).map(|(step, _)| Event { step, answer: answer.clone() }));
+                events.extend(self.running_steps.drain(..).map(|(step, _)| Event { step, answer: answer.clone() }));
             } else if new_step.is_some() || !events.is_empty() {
                 let pids = timeout(PATIENCE, waiting_pids(&self.server.monitor, self.server.dialect)).await??;
-                let all_wait = self.running.iter().all(|(step, _)| pids.contains(&self.session(*step).pid));
+                let all_wait = self.running_steps.iter().all(|(step, _)| pids.contains(&self.session(*step).pid));
                 sightings = if all_wait { sightings + 1 } else { 0 };
                 if sightings >= needed {
                     break;
                 }
             }
         }
-        let waiter = new_step.filter(|step| self.running.iter().any(|(at, _)| at == step));
+        let waiter = new_step.filter(|step| self.running_steps.iter().any(|(at, _)| at == step));
         events.extend(waiter.map(|step| Event { step, answer: None }));
         Ok(events)
     }
@@ -280,10 +286,12 @@ impl Scheduler<'_> {
     /// Returns whether the running steps are expected to wait for locks, because they did so at the same point of the
     /// earlier run on PostgreSQL.
     fn expects_waits(&self, new_step: Option<usize>) -> bool {
-        let Some(reference) = self.reference.filter(|_| self.server.dialect == Dialect::FlareDb) else { return true };
+        let Some(reference) = self.reference_trace.filter(|_| self.server.dialect == Dialect::FlareDb) else {
+            return true;
+        };
         let from_here = || reference.events.iter().skip_while(|event| Some(event.step) != new_step);
         let is_release = |event: &&Event| event.answer.is_some() && reference.has_waited(event.step);
         let released: Vec<usize> = from_here().skip(1).take_while(is_release).map(|event| event.step).collect();
-        self.running.iter().all(|(step, _)| reference.has_waited(*step) && !released.contains(step))
+        self.running_steps.iter().all(|(step, _)| reference.has_waited(*step) && !released.contains(step))
     }
 }

@@ -124,7 +124,7 @@ impl Connection {
                     frontend::copy_done(&mut self.output);
                 }
                 Some(Message::ErrorResponse(body)) => {
-                    error = Some(Answer::Refused(field(&body, b'C')?, field(&body, b'M')?))
+                    error = Some(Answer::Refused(error_field(&body, b'C')?, error_field(&body, b'M')?))
                 }
                 Some(Message::ReadyForQuery(_)) => break,
                 Some(_) => {}
@@ -135,7 +135,7 @@ impl Connection {
     }
 }
 
-fn field(error: &ErrorResponseBody, code: u8) -> Result<String> {
+fn error_field(error: &ErrorResponseBody, code: u8) -> Result<String> {
     let field = error.fields().find(|field| Ok(field.type_() == code))?.context("an error lacks a field")?;
     Ok(String::from_utf8_lossy(field.value_bytes()).into_owned())
 }

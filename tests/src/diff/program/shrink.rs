@@ -18,7 +18,7 @@ const TIME_MAX: std::time::Duration = std::time::Duration::from_secs(300);
 /// difference.
 pub struct Shrinker<'a> {
     tester: &'a mut Tester,
-    watch: Stopwatch,
+    stopwatch: Stopwatch,
     /// The smallest version of the program so far.
     pub program: Vec<Step>,
     /// The position that each step had before shrinking.
@@ -30,7 +30,7 @@ pub struct Shrinker<'a> {
 impl<'a> Shrinker<'a> {
     /// Creates a shrinker for a test program on which the two servers have disagreed.
     pub fn new(tester: &'a mut Tester, program: Vec<Step>, comparison: Comparison) -> Shrinker<'a> {
-        Shrinker { tester, watch: Stopwatch::start(), origins: (0..program.len()).collect(), program, comparison }
+        Shrinker { tester, stopwatch: Stopwatch::start(), origins: (0..program.len()).collect(), program, comparison }
     }
 
     /// Returns whether a second run reproduces the difference.
@@ -47,9 +47,9 @@ impl<'a> Shrinker<'a> {
     /// `suspects` are the positions of the steps that probably cause the mismatch. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
         let Verdict::Different(_, last) = self.comparison.verdict() else { return Ok(()) };
-        self.remove(|at| at > last).await?;
+        self.try_remove(|at| at > last).await?;
         let trace = self.comparison.postgres.clone();
-        self.remove(|at| at != last && trace.error(at).is_some()).await?;
+        self.try_remove(|at| at != last && trace.error(at).is_some()).await?;
         let accesses_rows = |step: &Step| {
             !step.is_definition()
                 && step.tree.effects().iter().any(|effect| matches!(effect, Effect::Reads(_) | Effect::Writes(..)))
@@ -57,11 +57,11 @@ impl<'a> Shrinker<'a> {
         let is_bystander =
             |(step, origin): (&Step, &usize)| accesses_rows(step) && *origin != last && !suspects.contains(origin);
         let bystanders = Vec::from_iter(self.program.iter().zip(&self.origins).map(is_bystander));
-        self.remove(|at| bystanders[at]).await?;
+        self.try_remove(|at| bystanders[at]).await?;
         for width in [8, 3, 1] {
             self.remove_steps(width).await?;
         }
-        while self.cut_statements(true).await? && self.remove_steps(1).await? {}
+        while self.simplify_statements(true).await? && self.remove_steps(1).await? {}
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl<'a> Shrinker<'a> {
 
     /// Shrinks the remaining statement text, to make the report easier to read.
     pub async fn simplify(&mut self) -> Result<()> {
-        self.cut_statements(false).await?;
+        self.simplify_statements(false).await?;
         self.remove_steps(1).await.map(drop)
     }
 
@@ -83,7 +83,7 @@ impl<'a> Shrinker<'a> {
         let (mut end, mut progress) = (self.program.len(), false);
         while end > 0 {
             let start = end.saturating_sub(width);
-            progress |= self.remove(|at| (start..end).contains(&at)).await?;
+            progress |= self.try_remove(|at| (start..end).contains(&at)).await?;
             end = start;
         }
         Ok(progress)
@@ -91,7 +91,7 @@ impl<'a> Shrinker<'a> {
 
     /// Removes the steps that `is_removed` selects, provided that the two servers still disagree without them. Returns
     /// whether it did. A COMMIT or ROLLBACK is removed together with its BEGIN.
-    async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
+    async fn try_remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
         let mut kept_positions: Vec<usize> = Vec::new();
         for (at, step) in self.program.iter().enumerate() {
@@ -104,7 +104,7 @@ impl<'a> Shrinker<'a> {
             }
         }
         let candidate = Vec::from_iter(kept_positions.iter().map(|&at| self.program[at].clone()));
-        let is_smaller = candidate.len() < self.program.len() && self.attempt(candidate).await?;
+        let is_smaller = candidate.len() < self.program.len() && self.try_candidate(candidate).await?;
         if is_smaller {
             self.origins = kept_positions.iter().map(|&at| self.origins[at]).collect();
         }
@@ -114,7 +114,7 @@ impl<'a> Shrinker<'a> {
     /// Tries to simplify each statement, and returns whether any got smaller. With `removes_effects`, it tries only
     /// simplifications that remove an effect, such as a write to a table. Otherwise it tries only those that keep all
     /// effects.
-    async fn cut_statements(&mut self, removes_effects: bool) -> Result<bool> {
+    async fn simplify_statements(&mut self, removes_effects: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {
             let mut next = 0;
@@ -127,7 +127,7 @@ impl<'a> Shrinker<'a> {
                 for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {
                     step.tree = smaller.clone();
                 }
-                match is_wanted && smaller.sql(0) != tree.sql(0) && self.attempt(candidate).await? {
+                match is_wanted && smaller.sql(0) != tree.sql(0) && self.try_candidate(candidate).await? {
                     true => progress = true,
                     false => next += 1,
                 }
@@ -136,12 +136,12 @@ impl<'a> Shrinker<'a> {
         Ok(progress)
     }
 
-    async fn attempt(&mut self, candidate: Vec<Step>) -> Result<bool> {
-        if self.watch.elapsed() > TIME_MAX {
+    async fn try_candidate(&mut self, candidate: Vec<Step>) -> Result<bool> {
+        if self.stopwatch.elapsed() > TIME_MAX {
             return Ok(false);
         }
         let reference = self.tester.reference(&candidate).await?;
-        if invalid_steps(&reference) > invalid_steps(&self.comparison.postgres) {
+        if count_invalid_steps(&reference) > count_invalid_steps(&self.comparison.postgres) {
             return Ok(false);
         }
         let comparison = self.tester.compare(&candidate, reference, self.comparison.corruption.is_some()).await?;
@@ -162,7 +162,7 @@ impl<'a> Shrinker<'a> {
 }
 
 /// Counts the steps with bad syntax or an unknown name.
-fn invalid_steps(trace: &Trace) -> usize {
+fn count_invalid_steps(trace: &Trace) -> usize {
     let errors = (0..trace.steps.len()).filter_map(|step| trace.error(step));
     errors.filter(|state| ["42", "26", "34", "3B", "3F"].iter().any(|class| state.starts_with(class))).count()
 }

@@ -10,7 +10,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, DISORDERLY, Load};
+use super::{super::session::TransactionAttempt, DISORDERLY, Load};
 
 /// The number of lists in use at one time. It is small, to cause contention.
 const IN_USE: usize = 6;
@@ -24,24 +24,24 @@ const STRIPES: i64 = 16;
 const STRIPE: i64 = 1_000_000;
 
 /// The name of a table of lists, and the SQL statements that access it.
-struct Table {
+struct TableStatements {
     name: &'static str,
-    read: &'static str,
+    read_sql: &'static str,
     read_by_index: &'static str,
     read_range: &'static str,
     read_all: &'static str,
-    append: &'static str,
+    append_sql: &'static str,
 }
 
 macro_rules! table {
     ($name:literal) => {
-        Table {
+        TableStatements {
             name: $name,
-            read: concat!("SELECT list FROM ", $name, " WHERE k = $1"),
+            read_sql: concat!("SELECT list FROM ", $name, " WHERE k = $1"),
             read_by_index: concat!("SELECT list FROM ", $name, " WHERE n = $1"),
             read_range: concat!("SELECT n, list FROM ", $name, " WHERE n >= $1 AND n <= $2"),
             read_all: concat!("SELECT n, list FROM ", $name),
-            append: concat!(
+            append_sql: concat!(
                 "INSERT INTO ",
                 $name,
                 " (k, n, list) VALUES ($1, $2, $3) ON CONFLICT (k) DO UPDATE SET list = ",
@@ -52,44 +52,44 @@ macro_rules! table {
     };
 }
 
-const APPEND: Table = table!("workload_append");
+const APPEND: TableStatements = table!("workload_append");
 /// The table of the `glance` workload, a variant of `append`. It is separate from the table of `append`, so that both
 /// workloads can run at once.
-const GLANCE: Table = table!("workload_glance");
+const GLANCE: TableStatements = table!("workload_glance");
 
-struct Lists {
+struct ActiveLists {
     /// For each list in use: its id, and the number of appends that were attempted on it.
     in_use: Vec<(i64, usize)>,
-    next: i64,
-    value: u64,
+    next_list_id: i64,
+    value_counter: u64,
 }
 
-impl Lists {
+impl ActiveLists {
     /// Returns an operation that appends a new unique value to the list `in_use[at]`. If that fills the list, a new
     /// empty list takes its place.
-    fn take(&mut self, at: usize) -> Step {
+    fn next_append(&mut self, at: usize) -> Step {
         let n = self.in_use[at].0;
-        self.value += 1;
+        self.value_counter += 1;
         self.in_use[at].1 += 1;
         if self.in_use[at].1 == LENGTH_MAX {
-            self.in_use[at] = (self.next, 0);
-            self.next += 1;
+            self.in_use[at] = (self.next_list_id, 0);
+            self.next_list_id += 1;
         }
-        Step::Append(n, self.value)
+        Step::Append(n, self.value_counter)
     }
 }
 
 /// The list-append workload. It also implements the variant `glance`, which adds single autocommit reads.
 pub(super) struct Append {
-    table: &'static Table,
-    lists: Mutex<Lists>,
+    table: &'static TableStatements,
+    lists: Mutex<ActiveLists>,
     beside_glances: bool,
 }
 
 impl Default for Append {
     fn default() -> Append {
         let in_use: Vec<_> = (0..IN_USE as i64).map(|n| (n, 0)).collect();
-        let lists = Mutex::new(Lists { in_use, next: IN_USE as i64, value: 0 });
+        let lists = Mutex::new(ActiveLists { in_use, next_list_id: IN_USE as i64, value_counter: 0 });
         Append { table: &APPEND, lists, beside_glances: false }
     }
 }
@@ -102,7 +102,7 @@ enum Step {
 }
 
 impl Step {
-    fn first(&self) -> i64 {
+    fn first_list(&self) -> i64 {
         match *self {
             Step::Append(n, _) | Step::Read(n) | Step::ReadByIndex(n) | Step::ReadRange(n, _) => n,
         }
@@ -112,28 +112,28 @@ impl Step {
 impl Append {
     /// Creates the `glance` workload, in which single autocommit reads run alongside transactions that span two
     /// regions.
-    pub(super) fn beside_glances() -> Append {
+    pub(super) fn with_autocommit_reads() -> Append {
         Append { table: &GLANCE, beside_glances: true, ..Append::default() }
     }
 
-    fn choose_beside_glances(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
+    fn choose_glance_steps(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
         let lists = &mut *self.lists.lock();
         let at = chance.random_range(0..IN_USE);
         let read = Step::Read(lists.in_use[at].0);
         match chance.random_bool(0.5) {
             true => vec![read],
-            false => vec![read, lists.take((at + IN_USE / 2) % IN_USE)],
+            false => vec![read, lists.next_append((at + IN_USE / 2) % IN_USE)],
         }
     }
 
-    fn choose(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
+    fn choose_steps(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
         let lists = &mut *self.lists.lock();
         let count = chance.random_range(1..=STEPS_MAX);
         let steps = (0..count).map(|_| {
             let at = chance.random_range(0..IN_USE);
             let n = lists.in_use[at].0;
             match chance.random_range(0..8) {
-                0..4 => lists.take(at),
+                0..4 => lists.next_append(at),
                 4 | 5 => Step::Read(n),
                 6 => Step::ReadByIndex(n),
                 _ => Step::ReadRange(n, n + 2),
@@ -141,7 +141,7 @@ impl Append {
         });
         let mut steps: Vec<Step> = steps.collect();
         if !chance.random_ratio(1, DISORDERLY) {
-            steps.sort_by_key(Step::first);
+            steps.sort_by_key(Step::first_list);
         }
         steps
     }
@@ -152,55 +152,61 @@ fn key(n: i64) -> i64 {
 }
 
 /// Parses a list. A non-numeric element becomes `u64::MAX`, which no session wrote, so the checker reports it.
-fn values(list: &str) -> Vec<u64> {
+fn parse_list(list: &str) -> Vec<u64> {
     list.split(' ').map(|value| value.parse().unwrap_or(u64::MAX)).collect()
 }
 
-async fn perform(table: &Table, attempt: &mut Attempt<'_>, step: &Step, alone: bool) -> Result<(), Error> {
-    let list = |rows: &[tokio_postgres::Row]| rows.first().map_or(Ok(Vec::new()), |row| Ok(values(row.try_get(0)?)));
+async fn run_step(
+    table: &TableStatements,
+    attempt: &mut TransactionAttempt<'_>,
+    step: &Step,
+    alone: bool,
+) -> Result<(), Error> {
+    let list =
+        |rows: &[tokio_postgres::Row]| rows.first().map_or(Ok(Vec::new()), |row| Ok(parse_list(row.try_get(0)?)));
     match *step {
         Step::Append(n, value) => {
             attempt.operations.push(Operation::Append(n as u64, value));
             let text = value.to_string();
             match alone {
-                true => attempt.run_autocommit(table.append, &[&key(n), &n, &text]).await?,
-                false => attempt.ask(table.append, &[&key(n), &n, &text]).await?,
+                true => attempt.run_autocommit(table.append_sql, &[&key(n), &n, &text]).await?,
+                false => attempt.query(table.append_sql, &[&key(n), &n, &text]).await?,
             };
         }
         Step::Read(n) => {
             let rows = match alone {
-                true => attempt.run_autocommit(table.read, &[&key(n)]).await?,
-                false => attempt.ask(table.read, &[&key(n)]).await?,
+                true => attempt.run_autocommit(table.read_sql, &[&key(n)]).await?,
+                false => attempt.query(table.read_sql, &[&key(n)]).await?,
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadByIndex(n) => {
             let rows = match alone {
                 true => attempt.run_autocommit(table.read_by_index, &[&n]).await?,
-                false => attempt.ask(table.read_by_index, &[&n]).await?,
+                false => attempt.query(table.read_by_index, &[&n]).await?,
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadRange(first, last) => {
             let rows = match alone {
                 true => attempt.run_autocommit(table.read_range, &[&first, &last]).await?,
-                false => attempt.ask(table.read_range, &[&first, &last]).await?,
+                false => attempt.query(table.read_range, &[&first, &last]).await?,
             };
-            push_lists(attempt, &rows, first..=last)?;
+            record_list_reads(attempt, &rows, first..=last)?;
         }
     }
     Ok(())
 }
 
 /// Records a read of each list in the range; a missing list is recorded as empty.
-fn push_lists(
-    attempt: &mut Attempt<'_>,
+fn record_list_reads(
+    attempt: &mut TransactionAttempt<'_>,
     rows: &[tokio_postgres::Row],
     range: std::ops::RangeInclusive<i64>,
 ) -> Result<(), Error> {
     let mut found = std::collections::BTreeMap::new();
     for row in rows {
-        found.insert(row.try_get::<_, i64>(0)?, values(row.try_get(1)?));
+        found.insert(row.try_get::<_, i64>(0)?, parse_list(row.try_get(1)?));
     }
     let lists = range.map(|n| Operation::List(n as u64, found.remove(&n).unwrap_or_default()));
     attempt.operations.extend(lists);
@@ -222,24 +228,24 @@ impl Load for Append {
         vec![format!("ALTER TABLE {} SPLIT AT VALUES {}", self.table.name, borders.join(", "))]
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
-        let steps = if self.beside_glances { self.choose_beside_glances(chance) } else { self.choose(chance) };
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+        let steps = if self.beside_glances { self.choose_glance_steps(chance) } else { self.choose_steps(chance) };
         if let [step] = &steps[..]
             && (self.beside_glances || chance.random_bool(0.5))
         {
-            return perform(self.table, attempt, step, true).await;
+            return run_step(self.table, attempt, step, true).await;
         }
         let writes = steps.iter().any(|step| matches!(step, Step::Append(..)));
         attempt.begin(!writes && chance.random_bool(0.5)).await?;
         for step in &steps {
-            perform(self.table, attempt, step, false).await?;
+            run_step(self.table, attempt, step, false).await?;
         }
         attempt.commit().await
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
-        let last = self.lists.lock().next - 1;
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
+        let last = self.lists.lock().next_list_id - 1;
         let rows = attempt.run_autocommit(self.table.read_all, &[]).await?;
-        push_lists(attempt, &rows, 0..=last)
+        record_list_reads(attempt, &rows, 0..=last)
     }
 }

@@ -8,7 +8,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, DISORDERLY, Load};
+use super::{super::session::TransactionAttempt, DISORDERLY, Load};
 
 const ACCOUNTS: Accounts = Accounts { count: 40, initial: 1_000 };
 const AMOUNT_MAX: i64 = 10;
@@ -24,7 +24,7 @@ const RECORD: &str = "INSERT INTO workload_transfers (id, source, target, amount
 pub(super) struct Bank(AtomicU64);
 
 impl Bank {
-    async fn transfer(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn transfer(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         let from = chance.random_range(0..ACCOUNTS.count);
         let to = (from + chance.random_range(1..ACCOUNTS.count)) % ACCOUNTS.count;
         let transfer = Transfer {
@@ -41,17 +41,17 @@ impl Bank {
             halves.sort_by_key(|&(_, account)| account);
         }
         for (half, account) in halves {
-            attempt.ask(half, &[&account, &transfer.amount]).await?;
+            attempt.query(half, &[&account, &transfer.amount]).await?;
         }
-        attempt.ask(RECORD, &[&id, &source, &target, &transfer.amount]).await?;
+        attempt.query(RECORD, &[&id, &source, &target, &transfer.amount]).await?;
         match chance.random_ratio(1, 20) {
-            true => attempt.give_up().await,
+            true => attempt.rollback().await,
             false => attempt.commit().await,
         }
     }
 }
 
-fn balances(rows: &[tokio_postgres::Row]) -> Result<Operation, Error> {
+fn balances_operation(rows: &[tokio_postgres::Row]) -> Result<Operation, Error> {
     Ok(Operation::Balances(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?))
 }
 
@@ -78,7 +78,7 @@ impl Load for Bank {
         Some(ACCOUNTS)
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         if !chance.random_ratio(1, 5) {
             return self.transfer(attempt, chance).await;
         }
@@ -86,26 +86,26 @@ impl Load for Bank {
             true => attempt.run_autocommit(BALANCES, &[]).await?,
             false => {
                 attempt.begin(true).await?;
-                let rows = attempt.ask(BALANCES, &[]).await?;
+                let rows = attempt.query(BALANCES, &[]).await?;
                 attempt.commit().await?;
                 rows
             }
         };
-        attempt.operations.push(balances(&rows)?);
+        attempt.operations.push(balances_operation(&rows)?);
         Ok(())
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         attempt.begin_snapshot().await?;
         let mut ledger = Vec::new();
-        for row in attempt.ask(LEDGER, &[]).await? {
+        for row in attempt.query(LEDGER, &[]).await? {
             let number = |at: usize| row.try_get::<_, i64>(at);
             let (id, from, to, amount) = (number(0)?, number(1)?, number(2)?, number(3)?);
             ledger.push(Transfer { id: id as u64, from: from as u64, to: to as u64, amount });
         }
         attempt.operations.push(Operation::Ledger(ledger));
-        let rows = attempt.ask(BALANCES, &[]).await?;
-        attempt.operations.push(balances(&rows)?);
+        let rows = attempt.query(BALANCES, &[]).await?;
+        attempt.operations.push(balances_operation(&rows)?);
         attempt.commit().await
     }
 }

@@ -12,7 +12,7 @@ use history::Accounts;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{WorkloadName, session::Attempt};
+use super::{WorkloadName, session::TransactionAttempt};
 
 /// One in this many transactions locks its rows in random order, the others in key order. Deadlocks should occur, but
 /// rarely, because PostgreSQL takes a second to detect each.
@@ -35,17 +35,17 @@ pub(super) trait Load: Send + Sync {
     }
 
     /// Runs one randomly chosen transaction.
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error>;
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error>;
 
     /// Reads the final state after all sessions have ended.
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error>;
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error>;
 }
 
 /// Creates the workload with this name.
-pub(super) fn load(name: WorkloadName) -> Box<dyn Load> {
+pub(super) fn create_workload(name: WorkloadName) -> Box<dyn Load> {
     match name {
         WorkloadName::Append => Box::new(append::Append::default()),
-        WorkloadName::Glance => Box::new(append::Append::beside_glances()),
+        WorkloadName::Glance => Box::new(append::Append::with_autocommit_reads()),
         WorkloadName::Bank => Box::new(bank::Bank::default()),
         WorkloadName::Register => Box::new(register::Register::default()),
         WorkloadName::Sequence => Box::new(sequence::Sequence),

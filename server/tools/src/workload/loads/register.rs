@@ -8,7 +8,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, Load};
+use super::{super::session::TransactionAttempt, Load};
 
 /// The number of registers. It is small, to cause contention.
 const REGISTERS: i64 = 8;
@@ -21,7 +21,7 @@ const READ: &str = "SELECT v FROM workload_register WHERE k = $1";
 #[derive(Default)]
 pub(super) struct Register(AtomicU64);
 
-fn seen(k: i64, rows: &[tokio_postgres::Row]) -> Result<Operation, Error> {
+fn read_operation(k: i64, rows: &[tokio_postgres::Row]) -> Result<Operation, Error> {
     let value: Option<i64> = rows.first().map_or(Ok(None), |row| row.try_get(0))?;
     Ok(Operation::Read(k as u64, value.map(|v| v as u64)))
 }
@@ -42,7 +42,7 @@ impl Load for Register {
         vec!["ALTER TABLE workload_register SPLIT AT VALUES (2), (4), (6)".into()]
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         let k = chance.random_range(0..REGISTERS);
         let in_transaction = chance.random_ratio(1, 4);
         if chance.random_bool(0.5) {
@@ -54,26 +54,26 @@ impl Load for Register {
                 return Ok(());
             }
             attempt.begin(false).await?;
-            attempt.ask(write, &[&k, &value]).await?;
+            attempt.query(write, &[&k, &value]).await?;
             return attempt.commit().await;
         }
         let rows = match in_transaction {
             false => attempt.run_autocommit(READ, &[&k]).await?,
             true => {
                 attempt.begin(chance.random_bool(0.5)).await?;
-                let rows = attempt.ask(READ, &[&k]).await?;
+                let rows = attempt.query(READ, &[&k]).await?;
                 attempt.commit().await?;
                 rows
             }
         };
-        attempt.operations.push(seen(k, &rows)?);
+        attempt.operations.push(read_operation(k, &rows)?);
         Ok(())
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         for k in 0..REGISTERS {
             let rows = attempt.run_autocommit(READ, &[&k]).await?;
-            attempt.operations.push(seen(k, &rows)?);
+            attempt.operations.push(read_operation(k, &rows)?);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, Load};
+use super::{super::session::TransactionAttempt, Load};
 
 /// The maximum number of `nextval` calls in one transaction.
 const DRAWS_MAX: usize = 3;
@@ -16,7 +16,7 @@ const DRAW: &str = "SELECT nextval('workload_sequence')";
 /// The `sequence` workload: sessions call `nextval`, and no value may be returned twice.
 pub(super) struct Sequence;
 
-fn drawn(rows: &[tokio_postgres::Row]) -> Result<Option<Operation>, Error> {
+fn nextval_operation(rows: &[tokio_postgres::Row]) -> Result<Option<Operation>, Error> {
     rows.first().map(|row| row.try_get(0).map(Operation::Drawn)).transpose()
 }
 
@@ -26,26 +26,26 @@ impl Load for Sequence {
         vec!["DROP SEQUENCE IF EXISTS workload_sequence".into(), "CREATE SEQUENCE workload_sequence CACHE 16".into()]
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         if chance.random_bool(0.5) {
             let rows = attempt.run_autocommit(DRAW, &[]).await?;
-            attempt.operations.extend(drawn(&rows)?);
+            attempt.operations.extend(nextval_operation(&rows)?);
             return Ok(());
         }
         attempt.begin(false).await?;
         for _ in 0..chance.random_range(1..=DRAWS_MAX) {
-            let rows = attempt.ask(DRAW, &[]).await?;
-            attempt.operations.extend(drawn(&rows)?);
+            let rows = attempt.query(DRAW, &[]).await?;
+            attempt.operations.extend(nextval_operation(&rows)?);
         }
         match chance.random_bool(0.5) {
-            true => attempt.give_up().await,
+            true => attempt.rollback().await,
             false => attempt.commit().await,
         }
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         let rows = attempt.run_autocommit(DRAW, &[]).await?;
-        attempt.operations.extend(drawn(&rows)?);
+        attempt.operations.extend(nextval_operation(&rows)?);
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, Load};
+use super::{super::session::TransactionAttempt, Load};
 
 /// The average number of inserts that compete for one value.
 const ASKERS: u64 = 3;
@@ -39,7 +39,7 @@ impl Load for Unique {
         ]
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         let (id, value) = self.next_insert(chance);
         attempt.operations.push(Operation::Insert(value as u64));
         if chance.random_bool(0.5) {
@@ -47,19 +47,19 @@ impl Load for Unique {
             return Ok(());
         }
         attempt.begin(false).await?;
-        attempt.ask(INSERT, &[&id, &value]).await?;
+        attempt.query(INSERT, &[&id, &value]).await?;
         let (id, other) = self.next_insert(chance);
         if other != value {
             attempt.operations.push(Operation::Insert(other as u64));
-            attempt.ask(INSERT, &[&id, &other]).await?;
+            attempt.query(INSERT, &[&id, &other]).await?;
         }
         match chance.random_ratio(1, 10) {
-            true => attempt.give_up().await,
+            true => attempt.rollback().await,
             false => attempt.commit().await,
         }
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         for rows in [ROWS, ROWS_BY_INDEX] {
             let rows = attempt.run_autocommit(rows, &[]).await?;
             let values = rows.iter().map(|row| row.try_get::<_, i64>(0).map(|value| value as u64));

@@ -6,7 +6,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{super::session::Attempt, Load};
+use super::{super::session::TransactionAttempt, Load};
 
 /// The number of pairs. It is small, so that transactions often change both members of a pair concurrently.
 const PAIRS: i64 = 6;
@@ -35,11 +35,11 @@ impl Load for WriteSkew {
         vec!["ALTER TABLE workload_on_call SPLIT AT VALUES (0, 1), (2, 0), (3, 1)".into()]
     }
 
-    async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
+    async fn step(&self, attempt: &mut TransactionAttempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error> {
         let pair = chance.random_range(0..PAIRS);
         attempt.begin(false).await?;
         let mut on = [false, false];
-        for row in attempt.ask(LOOK, &[&pair]).await? {
+        for row in attempt.query(LOOK, &[&pair]).await? {
             let who: i64 = row.try_get(0)?;
             on[usize::from(who == 1)] = row.try_get(1)?;
         }
@@ -55,12 +55,12 @@ impl Load for WriteSkew {
         }
         for (who, is_on) in set {
             attempt.operations.push(Operation::OnCall(pair as u64, who as u8, is_on));
-            attempt.ask(SET, &[&pair, &who, &is_on]).await?;
+            attempt.query(SET, &[&pair, &who, &is_on]).await?;
         }
         attempt.commit().await
     }
 
-    async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error> {
+    async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         let mut pairs = [[false; 2]; PAIRS as usize];
         for row in attempt.run_autocommit(LOOK_AT_ALL, &[]).await? {
             let (pair, who): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);

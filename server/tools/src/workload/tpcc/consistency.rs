@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 
-use super::{super::session::Session, DISTRICTS, Size};
+use super::{super::session::Session, DISTRICTS, Scale};
 
 /// A SQL fragment that joins each customer with the total amount of their delivered orders, as the column `delivered`.
 const JOIN_DELIVERED: &str = "LEFT JOIN (SELECT o_w_id, o_d_id, o_c_id, sum(ol_amount) AS delivered FROM tpcc_order \
@@ -19,17 +19,17 @@ struct Condition {
     /// The consistency condition's number in the TPC-C specification, and a short description.
     name: &'static str,
     /// The key columns by which the report identifies a row that violates the condition.
-    key: &'static str,
+    key_columns: &'static str,
     /// The FROM and WHERE clauses that select the violating rows.
-    violations: String,
+    violations_sql: String,
 }
 
 fn condition(name: &'static str, key: &'static str, violations: impl Into<String>) -> Condition {
-    Condition { name, key, violations: violations.into() }
+    Condition { name, key_columns: key, violations_sql: violations.into() }
 }
 
 /// Returns TPC-C's consistency conditions 1 to 7.
-fn first_conditions() -> [Condition; 7] {
+fn conditions_1_to_7() -> [Condition; 7] {
     [
         condition(
             "condition 1: a warehouse's takings are those of its districts",
@@ -81,7 +81,7 @@ fn first_conditions() -> [Condition; 7] {
 
 /// Returns TPC-C's consistency conditions 8 to 12. As specified, condition 11 holds only until the first Delivery
 /// transaction, so this version also counts the deliveries made since the load.
-fn last_conditions(size: Size) -> [Condition; 5] {
+fn conditions_8_to_12(size: Scale) -> [Condition; 5] {
     [
         condition(
             "condition 8: a warehouse's takings are those of its history",
@@ -124,7 +124,7 @@ fn last_conditions(size: Size) -> [Condition; 5] {
 
 /// Returns an extra check of the tables' row counts. TPC-C's own consistency conditions would also hold for empty
 /// tables.
-fn cardinalities(size: Size) -> Condition {
+fn row_count_check(size: Scale) -> Condition {
     let [warehouses, items, customers, districts] =
         [size.warehouses, size.items, size.customers, DISTRICTS].map(i64::from);
     let tables = [
@@ -142,13 +142,13 @@ fn cardinalities(size: Size) -> Condition {
 
 /// Checks TPC-C's consistency conditions in one snapshot, and prints a line for each. Fails if any is violated.
 pub(super) async fn check(session: &Session) -> anyhow::Result<()> {
-    session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-    let size = Size::read(session).await?;
+    session.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+    let size = Scale::read(session).await?;
     let mut violated = 0;
-    let conditions = first_conditions().into_iter().chain(last_conditions(size)).chain([cardinalities(size)]);
-    for Condition { name, key, violations } in conditions {
+    let conditions = conditions_1_to_7().into_iter().chain(conditions_8_to_12(size)).chain([row_count_check(size)]);
+    for Condition { name, key_columns: key, violations_sql: violations } in conditions {
         let query = format!("SELECT count(*), min(concat_ws(', ', {key})) FROM {violations}");
-        let row = session.ask_once(&query).await.context(name)?;
+        let row = session.query_uncached(&query).await.context(name)?;
         match row.try_get::<_, Option<&str>>(1)? {
             None => println!("ok        {name}"),
             Some(example) => {
@@ -157,7 +157,7 @@ pub(super) async fn check(session: &Session) -> anyhow::Result<()> {
             }
         }
     }
-    session.batch("COMMIT").await?;
+    session.batch_execute("COMMIT").await?;
     ensure!(violated == 0, "the database is not consistent: {violated} conditions are violated");
     Ok(())
 }

@@ -1,14 +1,14 @@
 //! Terminal input: the transaction mix of clause 5.2.3, and the input of each transaction (clauses 2.4.1 to 2.8.1).
 
 use super::{
-    DISTRICTS, Size,
+    DISTRICTS, Scale,
     decimal::Cents,
     random::{CUSTOMER_ID, ITEM_ID, LAST_NAME, Random, last_name},
 };
 
 /// The five transaction types of TPC-C.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum TransactionKind {
     NewOrder,
     Payment,
     OrderStatus,
@@ -16,24 +16,24 @@ pub(super) enum Kind {
     StockLevel,
 }
 
-impl Kind {
+impl TransactionKind {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Kind::NewOrder => "new-order",
-            Kind::Payment => "payment",
-            Kind::OrderStatus => "order-status",
-            Kind::Delivery => "delivery",
-            Kind::StockLevel => "stock-level",
+            TransactionKind::NewOrder => "new-order",
+            TransactionKind::Payment => "payment",
+            TransactionKind::OrderStatus => "order-status",
+            TransactionKind::Delivery => "delivery",
+            TransactionKind::StockLevel => "stock-level",
         }
     }
 
     /// The keying time and the mean think time, in seconds (clause 5.2.5.7).
-    pub(super) fn wait_seconds(self) -> (f64, f64) {
+    pub(super) fn keying_and_think_seconds(self) -> (f64, f64) {
         match self {
-            Kind::NewOrder => (18.0, 12.0),
-            Kind::Payment => (3.0, 12.0),
-            Kind::OrderStatus => (2.0, 10.0),
-            Kind::Delivery | Kind::StockLevel => (2.0, 5.0),
+            TransactionKind::NewOrder => (18.0, 12.0),
+            TransactionKind::Payment => (3.0, 12.0),
+            TransactionKind::OrderStatus => (2.0, 10.0),
+            TransactionKind::Delivery | TransactionKind::StockLevel => (2.0, 5.0),
         }
     }
 }
@@ -55,7 +55,7 @@ pub(super) enum CustomerKey {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OrderLine {
     pub(super) item: i32,
-    pub(super) supplier: i32,
+    pub(super) supply_warehouse: i32,
     pub(super) quantity: i32,
 }
 
@@ -77,13 +77,13 @@ pub(super) enum Input {
 }
 
 impl Input {
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> TransactionKind {
         match self {
-            Input::NewOrder(_) => Kind::NewOrder,
-            Input::Payment { .. } => Kind::Payment,
-            Input::OrderStatus(_) => Kind::OrderStatus,
-            Input::Delivery { .. } => Kind::Delivery,
-            Input::StockLevel { .. } => Kind::StockLevel,
+            Input::NewOrder(_) => TransactionKind::NewOrder,
+            Input::Payment { .. } => TransactionKind::Payment,
+            Input::OrderStatus(_) => TransactionKind::OrderStatus,
+            Input::Delivery { .. } => TransactionKind::Delivery,
+            Input::StockLevel { .. } => TransactionKind::StockLevel,
         }
     }
 }
@@ -95,13 +95,13 @@ pub(super) struct InputGenerator {
     pub(super) warehouse: i32,
     /// The district whose stock level this terminal asks for.
     district: i32,
-    size: Size,
+    size: Scale,
 }
 
 impl InputGenerator {
     /// Creates the generator of terminal number `terminal_number`. Terminals are assigned round-robin to warehouses,
     /// then to districts.
-    pub(super) fn new(size: Size, seed: u64, terminal_number: u64) -> InputGenerator {
+    pub(super) fn new(size: Scale, seed: u64, terminal_number: u64) -> InputGenerator {
         let warehouses = size.warehouses as u64;
         let (warehouse, district) =
             ((terminal_number % warehouses) as i32 + 1, (terminal_number / warehouses) as i32 % DISTRICTS + 1);
@@ -111,7 +111,7 @@ impl InputGenerator {
     }
 
     /// Draws the next input: 45 % New-Order, 43 % Payment, and 4 % of each of the other transactions.
-    pub(super) fn draw(&mut self) -> Input {
+    pub(super) fn next_input(&mut self) -> Input {
         let district = self.random.uniform(1..=DISTRICTS);
         match self.random.uniform(1..=100) {
             ..=45 => Input::NewOrder(self.new_order(district)),
@@ -126,11 +126,11 @@ impl InputGenerator {
         let mut lines: Vec<_> = (0..self.random.uniform(5..=15))
             .map(|_| OrderLine {
                 item: self.random.nurand(ITEM_ID, 1..=self.size.items),
-                supplier: if self.random.percent(1) { self.remote_warehouse() } else { self.warehouse },
+                supply_warehouse: if self.random.chance(1) { self.remote_warehouse() } else { self.warehouse },
                 quantity: self.random.uniform(1..=10),
             })
             .collect();
-        let has_unused_item = self.random.percent(1);
+        let has_unused_item = self.random.chance(1);
         if has_unused_item {
             lines[0].item = self.size.items + 1;
         }
@@ -139,7 +139,7 @@ impl InputGenerator {
     }
 
     fn payment(&mut self, district: i32) -> Input {
-        let (warehouse, of_customer) = match self.random.percent(15) {
+        let (warehouse, of_customer) = match self.random.chance(15) {
             true => (self.remote_warehouse(), self.random.uniform(1..=DISTRICTS)),
             false => (self.warehouse, district),
         };
@@ -148,8 +148,10 @@ impl InputGenerator {
     }
 
     fn customer(&mut self, warehouse: i32, district: i32) -> Customer {
-        let key = match self.random.percent(60) {
-            true => CustomerKey::LastName(last_name(self.random.nurand(LAST_NAME, 0..=self.size.last_names() - 1))),
+        let key = match self.random.chance(60) {
+            true => {
+                CustomerKey::LastName(last_name(self.random.nurand(LAST_NAME, 0..=self.size.last_name_count() - 1)))
+            }
             false => CustomerKey::Id(self.customer_id()),
         };
         Customer { warehouse, district, key }
@@ -174,14 +176,17 @@ mod tests {
 
     #[test]
     fn inputs_keep_the_shares_of_the_specification() {
-        let mut generator = InputGenerator::new(Size { warehouses: 3, items: 100_000, customers: 3_000 }, 1, 2);
-        let inputs: Vec<_> = (0..40_000).map(|_| generator.draw()).collect();
+        let mut generator = InputGenerator::new(Scale { warehouses: 3, items: 100_000, customers: 3_000 }, 1, 2);
+        let inputs: Vec<_> = (0..40_000).map(|_| generator.next_input()).collect();
         let near = |description: &str, cases: Vec<bool>, percent: f64, tolerance: f64| {
             let found = 100.0 * cases.iter().filter(|case| **case).count() as f64 / cases.len() as f64;
             assert!((found - percent).abs() < tolerance, "{description}: {found} %");
         };
-        let others = [Kind::OrderStatus, Kind::Delivery, Kind::StockLevel].map(|kind| (kind, 4.0));
-        for (kind, percent) in [(Kind::NewOrder, 45.0), (Kind::Payment, 43.0)].into_iter().chain(others) {
+        let others = [TransactionKind::OrderStatus, TransactionKind::Delivery, TransactionKind::StockLevel]
+            .map(|kind| (kind, 4.0));
+        for (kind, percent) in
+            [(TransactionKind::NewOrder, 45.0), (TransactionKind::Payment, 43.0)].into_iter().chain(others)
+        {
             near(kind.name(), inputs.iter().map(|input| input.kind() == kind).collect(), percent, 0.7);
         }
         let (mut orders, mut payers) = (Vec::new(), Vec::new());
@@ -193,7 +198,12 @@ mod tests {
             }
         }
         near("rollbacks", orders.iter().map(|order| order.lines.last().unwrap().item > 100_000).collect(), 1.0, 0.25);
-        near("remote lines", orders.iter().flat_map(|o| &o.lines).map(|line| line.supplier != 3).collect(), 1.0, 0.1);
+        near(
+            "remote lines",
+            orders.iter().flat_map(|o| &o.lines).map(|line| line.supply_warehouse != 3).collect(),
+            1.0,
+            0.1,
+        );
         near("remote payments", payers.iter().map(|customer| customer.warehouse != 3).collect(), 15.0, 1.0);
         near("by name", payers.iter().map(|c| matches!(c.key, CustomerKey::LastName(_))).collect(), 60.0, 1.5);
     }

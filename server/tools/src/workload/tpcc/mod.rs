@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 
 use self::{population::Population, report::Report, terminal::Terminal};
 use super::{
-    Isolation, SECONDS_MAX, SESSIONS_MAX, Servers,
+    ConnectionOptions, Isolation, SECONDS_MAX, SESSIONS_MAX,
     driver::{Driver, LoadOptions},
     session::Session,
 };
@@ -50,15 +50,15 @@ pub(super) enum TpccCommand {
     /// Runs the five transactions on the tables of `init`, and reports tpmC and latencies.
     Run(RunOptions),
     /// Checks TPC-C's consistency conditions (clause 3.3.2) in one snapshot. This also works during a run.
-    Check(Servers),
+    Check(ConnectionOptions),
 }
 
 #[derive(Args, Debug)]
 pub(super) struct InitOptions {
     #[command(flatten)]
-    servers: Servers,
+    servers: ConnectionOptions,
     #[command(flatten)]
-    size: Size,
+    size: Scale,
     /// The seed of the random data.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -69,7 +69,7 @@ pub(super) struct InitOptions {
 
 /// The scale of the TPC-C database.
 #[derive(Args, Clone, Copy, Debug)]
-struct Size {
+struct Scale {
     /// The number of warehouses, of about 100 MB each.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(i32).range(1..=WAREHOUSES_MAX))]
     warehouses: i32,
@@ -82,23 +82,23 @@ struct Size {
     customers: i32,
 }
 
-impl Size {
+impl Scale {
     /// Returns how many initial orders per district are loaded as delivered: 2,100 of 3,000.
     fn delivered_orders(self) -> i32 {
         self.customers * 7 / 10
     }
 
     /// Returns the number of distinct last names: 1,000 for 3,000 customers. Each district has all of them.
-    fn last_names(self) -> i32 {
+    fn last_name_count(self) -> i32 {
         self.customers / 3
     }
 
     /// Reads the size from the table `tpcc_size`, which `init` writes as its last step.
-    async fn read(session: &Session) -> anyhow::Result<Size> {
+    async fn read(session: &Session) -> anyhow::Result<Scale> {
         const ADVICE: &str = "run `flaredb workload tpcc init` to its end first";
-        let rows = session.ask("SELECT warehouses, items, customers FROM tpcc_size", &[]).await.context(ADVICE)?;
+        let rows = session.query("SELECT warehouses, items, customers FROM tpcc_size", &[]).await.context(ADVICE)?;
         let row = rows.first().context(ADVICE)?;
-        let size = Size { warehouses: row.try_get(0)?, items: row.try_get(1)?, customers: row.try_get(2)? };
+        let size = Scale { warehouses: row.try_get(0)?, items: row.try_get(1)?, customers: row.try_get(2)? };
         let is_valid = (1..=WAREHOUSES_MAX).contains(&size.warehouses.into())
             && (1..=ITEMS).contains(&size.items)
             && (3..=CUSTOMERS).contains(&size.customers);
@@ -110,7 +110,7 @@ impl Size {
 #[derive(Args, Debug)]
 pub(super) struct RunOptions {
     #[command(flatten)]
-    servers: Servers,
+    servers: ConnectionOptions,
     /// The number of terminals. Servers and home warehouses are assigned to them round-robin.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
@@ -139,32 +139,32 @@ pub(super) struct RunOptions {
 
 /// Runs a `tpcc` subcommand. Fails on a violated consistency condition, a lost order, or a non-retryable SQL error.
 pub(super) async fn run(verb: TpccCommand) -> anyhow::Result<()> {
-    let drive = |servers: &Servers| Driver::new(&servers.dsns, Duration::from_secs(servers.timeout));
+    let drive = |servers: &ConnectionOptions| Driver::new(&servers.dsns, Duration::from_secs(servers.timeout));
     match verb {
-        TpccCommand::Init(options) => init(&drive(&options.servers)?.connected().await?, &options).await,
+        TpccCommand::Init(options) => init(&drive(&options.servers)?.connect_any().await?, &options).await,
         TpccCommand::Run(options) => run_terminals(&drive(&options.servers)?, &options).await,
-        TpccCommand::Check(servers) => consistency::check(&drive(&servers)?.connected().await?).await,
+        TpccCommand::Check(servers) => consistency::check(&drive(&servers)?.connect_any().await?).await,
     }
 }
 
 /// Creates and loads the tables. Indexes and foreign keys are added after the rows, as pgbench and pg_restore do it.
 async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
-    let execute = async |statement: &str| session.batch(statement).await.with_context(|| statement.to_owned());
-    let Size { warehouses, items, customers } = options.size;
-    let now: String = session.ask_once("SELECT localtimestamp::text").await?.try_get(0)?;
+    let execute = async |statement: &str| session.batch_execute(statement).await.with_context(|| statement.to_owned());
+    let Scale { warehouses, items, customers } = options.size;
+    let now: String = session.query_uncached("SELECT localtimestamp::text").await?.try_get(0)?;
     let population = Population { size: options.size, seed: options.seed, now: &now };
     let names = schema::TABLES.map(|table| table.name).join(", ");
     execute(&format!("DROP TABLE IF EXISTS tpcc_size, {names}")).await?;
     for table in &schema::TABLES {
         execute(&format!("CREATE TABLE {} ({})", table.name, table.columns)).await?;
-        let rows = session.copy(table.name, (table.rows)(population)).await;
+        let rows = session.copy_in(table.name, (table.rows)(population)).await;
         println!("{}: {} rows", table.name, rows.with_context(|| format!("loading {}", table.name))?);
     }
     for statement in schema::INDEXES.into_iter().chain(schema::FOREIGN_KEYS) {
         execute(statement).await?;
     }
     if options.split && session.is_flaredb().await? {
-        for statement in schema::splits(warehouses) {
+        for statement in schema::split_statements(warehouses) {
             execute(&statement).await?;
         }
     }
@@ -176,29 +176,29 @@ async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
 }
 
 async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<()> {
-    let size = Size::read(&drive.connected().await?).await?;
-    let orders_before = order_ids(drive).await?;
+    let size = Scale::read(&drive.connect_any().await?).await?;
+    let orders_before = sum_next_order_ids(drive).await?;
     let pace =
         LoadOptions { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
-    let began = drive.now();
+    let began = drive.elapsed();
     let report = Mutex::new(Report::new(began));
     let until = began + Duration::from_secs(options.seconds);
     let terminals = (0..options.sessions)
         .map(|terminal_number| Terminal::new(drive, &report, options, until, terminal_number).run(size, &pace));
     try_join_all(terminals).await?;
     let report = report.into_inner();
-    print!("{}", report.render(drive.now(), options.output, options.statements));
+    print!("{}", report.render(drive.elapsed(), options.output, options.statements));
     ensure!(report.completed_total() > 0, "no transaction was completed");
     // The database must have at least as many new orders as were acknowledged. It may have more, from commits with an
     // unknown outcome or from other runs.
-    let (acknowledged, found) = (report.committed_orders(), order_ids(drive).await? - orders_before);
+    let (acknowledged, found) = (report.committed_orders(), sum_next_order_ids(drive).await? - orders_before);
     let is_kept = u64::try_from(found).is_ok_and(|found| found >= acknowledged);
     ensure!(is_kept, "orders are lost: {acknowledged} were acknowledged, and the districts count {found} new ones");
     Ok(())
 }
 
 /// The sum of the districts' next order ids, which each new order raises by one.
-async fn order_ids(drive: &Driver) -> anyhow::Result<i64> {
-    let sum = drive.ask_any("SELECT sum(d_next_o_id) FROM tpcc_district").await?;
+async fn sum_next_order_ids(drive: &Driver) -> anyhow::Result<i64> {
+    let sum = drive.query_any_server("SELECT sum(d_next_o_id) FROM tpcc_district").await?;
     sum.try_get(0).context("tpcc_district has no rows")
 }

@@ -3,7 +3,7 @@
 use rand::seq::SliceRandom;
 
 use super::{
-    DISTRICTS, Size,
+    DISTRICTS, Scale,
     decimal::Cents,
     random::{LOADED_LAST_NAME, Random, last_name},
 };
@@ -18,7 +18,7 @@ pub(super) type Rows<'a> = Box<dyn Iterator<Item = String> + 'a>;
 /// The independent random streams that generate the initial data. There is one per table. `LineCounts` gives the number
 /// of lines of each order, on which the tables of orders and of order lines must agree.
 #[derive(Clone, Copy)]
-enum Stream {
+enum RandomStream {
     Items,
     Warehouses,
     Stock,
@@ -33,100 +33,104 @@ enum Stream {
 /// The parameters from which all initial rows are generated.
 #[derive(Clone, Copy)]
 pub(super) struct Population<'a> {
-    pub(super) size: Size,
+    pub(super) size: Scale,
     pub(super) seed: u64,
     /// The timestamp used for all date columns.
     pub(super) now: &'a str,
 }
 
 impl Population<'_> {
-    fn random(self, stream: Stream) -> Random {
+    fn random(self, stream: RandomStream) -> Random {
         Random::new(self.seed, stream as u64)
     }
 
     /// Returns the total of the customers' initial payments in `districts` districts.
-    fn payments(self, districts: i32) -> Cents {
+    fn initial_payment_total(self, districts: i32) -> Cents {
         Cents(FIRST_PAYMENT.0 * (districts * self.size.customers) as u64)
     }
 }
 
 /// Returns all (warehouse, district) keys.
-fn district_keys(size: Size) -> impl Iterator<Item = (i32, i32)> {
+fn district_keys(size: Scale) -> impl Iterator<Item = (i32, i32)> {
     (1..=size.warehouses).flat_map(|w| (1..=DISTRICTS).map(move |d| (w, d)))
 }
 
 /// Returns all (warehouse, district, customer) keys. They are also the order keys, as each customer has one initial
 /// order.
-fn customer_keys(size: Size) -> impl Iterator<Item = (i32, i32, i32)> {
+fn customer_keys(size: Scale) -> impl Iterator<Item = (i32, i32, i32)> {
     district_keys(size).flat_map(move |(w, d)| (1..=size.customers).map(move |id| (w, d, id)))
 }
 
 /// Returns (warehouse, district, order, number of lines) for all initial orders.
 fn order_keys(population: Population<'_>) -> impl Iterator<Item = (i32, i32, i32, i32)> + use<> {
-    let mut random = population.random(Stream::LineCounts);
+    let mut random = population.random(RandomStream::LineCounts);
     customer_keys(population.size).map(move |(w, d, id)| (w, d, id, random.uniform(5..=15)))
 }
 
 /// Returns a random tax or discount rate of up to `most` ten-thousandths.
-fn rate(random: &mut Random, most: i32) -> String {
+fn random_rate(random: &mut Random, most: i32) -> String {
     format!("0.{:04}", random.uniform(0..=most))
 }
 
 /// Name, address and tax of a warehouse or a district.
-fn site(random: &mut Random) -> String {
-    format!("{}\t{}\t{}", random.text(6..=10), random.address(), rate(random, 2_000))
+fn name_address_and_tax(random: &mut Random) -> String {
+    format!("{}\t{}\t{}", random.text(6..=10), random.address(), random_rate(random, 2_000))
 }
 
 pub(super) fn items(population: Population<'_>) -> Rows<'_> {
-    let mut random = population.random(Stream::Items);
+    let mut random = population.random(RandomStream::Items);
     Box::new((1..=population.size.items).map(move |id| {
         let (image, name, price) = (random.uniform(1..=10_000), random.text(14..=24), random.uniform(100..=10_000));
-        format!("{id}\t{image}\t{name}\t{}\t{}", Cents(price as u64), random.goods_data())
+        format!("{id}\t{image}\t{name}\t{}\t{}", Cents(price as u64), random.item_data())
     }))
 }
 
 pub(super) fn warehouses(population: Population<'_>) -> Rows<'_> {
-    let (mut random, paid) = (population.random(Stream::Warehouses), population.payments(DISTRICTS));
-    Box::new((1..=population.size.warehouses).map(move |w| format!("{w}\t{}\t{paid}", site(&mut random))))
+    let (mut random, paid) = (population.random(RandomStream::Warehouses), population.initial_payment_total(DISTRICTS));
+    Box::new(
+        (1..=population.size.warehouses).map(move |w| format!("{w}\t{}\t{paid}", name_address_and_tax(&mut random))),
+    )
 }
 
 pub(super) fn stock(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size) = (population.random(Stream::Stock), population.size);
+    let (mut random, size) = (population.random(RandomStream::Stock), population.size);
     let keys = (1..=size.warehouses).flat_map(move |w| (1..=size.items).map(move |item| (w, item)));
     Box::new(keys.map(move |(w, item)| {
         let districts = [(); DISTRICTS as usize].map(|()| random.text(24..=24)).join("\t");
-        format!("{w}\t{item}\t{}\t{districts}\t0\t0\t0\t{}", random.uniform(10..=100), random.goods_data())
+        format!("{w}\t{item}\t{}\t{districts}\t0\t0\t0\t{}", random.uniform(10..=100), random.item_data())
     }))
 }
 
 pub(super) fn districts(population: Population<'_>) -> Rows<'_> {
-    let (mut random, paid) = (population.random(Stream::Districts), population.payments(1));
+    let (mut random, paid) = (population.random(RandomStream::Districts), population.initial_payment_total(1));
     let next_order = population.size.customers + 1;
     Box::new(
         district_keys(population.size)
-            .map(move |(w, d)| format!("{w}\t{d}\t{}\t{paid}\t{next_order}", site(&mut random))),
+            .map(move |(w, d)| format!("{w}\t{d}\t{}\t{paid}\t{next_order}", name_address_and_tax(&mut random))),
     )
 }
 
 pub(super) fn customers(population: Population<'_>) -> Rows<'_> {
-    let (mut random, names, now) = (population.random(Stream::Customers), population.size.last_names(), population.now);
+    let (mut random, names, now) =
+        (population.random(RandomStream::Customers), population.size.last_name_count(), population.now);
     Box::new(customer_keys(population.size).map(move |(w, d, id)| {
         let last = last_name(if id <= names { id - 1 } else { random.nurand(LOADED_LAST_NAME, 0..=names - 1) });
         let person = format!("{}\tOE\t{last}\t{}\t{}", random.text(8..=16), random.address(), random.digits(16));
-        let credit = if random.percent(10) { "BC" } else { "GC" };
-        let account = format!("{credit}\t50000.00\t{}\t-{FIRST_PAYMENT}\t{FIRST_PAYMENT}", rate(&mut random, 5_000));
+        let credit = if random.chance(10) { "BC" } else { "GC" };
+        let account =
+            format!("{credit}\t50000.00\t{}\t-{FIRST_PAYMENT}\t{FIRST_PAYMENT}", random_rate(&mut random, 5_000));
         format!("{w}\t{d}\t{id}\t{person}\t{now}\t{account}\t1\t0\t{}", random.text(300..=500))
     }))
 }
 
 pub(super) fn history(population: Population<'_>) -> Rows<'_> {
-    let (mut random, now) = (population.random(Stream::History), population.now);
+    let (mut random, now) = (population.random(RandomStream::History), population.now);
     let row = move |(w, d, id)| format!("{w}\t{d}\t{id}\t{w}\t{d}\t{now}\t{FIRST_PAYMENT}\t{}", random.text(12..=24));
     Box::new(customer_keys(population.size).map(row))
 }
 
 pub(super) fn orders(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size, now) = (population.random(Stream::Orders), population.size, population.now);
+    let (mut random, size, now) = (population.random(RandomStream::Orders), population.size, population.now);
     let mut customers: Vec<_> = (1..=size.customers).collect();
     Box::new(order_keys(population).map(move |(w, d, id, lines)| {
         if id == 1 {
@@ -143,7 +147,7 @@ pub(super) fn new_orders(population: Population<'_>) -> Rows<'_> {
 }
 
 pub(super) fn order_lines(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size) = (population.random(Stream::OrderLines), population.size);
+    let (mut random, size) = (population.random(RandomStream::OrderLines), population.size);
     let keys = order_keys(population).flat_map(|(w, d, id, lines)| (1..=lines).map(move |number| (w, d, id, number)));
     Box::new(keys.map(move |(w, d, id, number)| {
         let (delivered, amount) = match id <= size.delivered_orders() {
@@ -166,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_district_of_the_full_size_has_the_numbers_of_the_specification() {
-        let size = Size { warehouses: 1, items: ITEMS, customers: CUSTOMERS };
+        let size = Scale { warehouses: 1, items: ITEMS, customers: CUSTOMERS };
         let population = Population { size, seed: 1, now: "today" };
         let column = |rows: Rows<'_>, at: usize| -> Vec<String> {
             rows.take(3_000).map(|row| row.split('\t').nth(at).unwrap().to_owned()).collect()

@@ -14,18 +14,18 @@ const ORIGINAL: &str = "ORIGINAL";
 
 /// The parameters of NURand for one field.
 #[derive(Clone, Copy)]
-pub(super) struct Skew {
+pub(super) struct NurandParams {
     a: i32,
     c: i32,
 }
 
 /// The NURand parameters for last names in the initial data.
-pub(super) const LOADED_LAST_NAME: Skew = Skew { a: 255, c: 100 };
+pub(super) const LOADED_LAST_NAME: NurandParams = NurandParams { a: 255, c: 100 };
 /// The NURand parameters for last names during a run. Clause 2.1.6.1 requires C to differ from the C of the initial
 /// data by 65 to 119, but not by 96 or 112.
-pub(super) const LAST_NAME: Skew = Skew { a: 255, c: 180 };
-pub(super) const CUSTOMER_ID: Skew = Skew { a: 1_023, c: 417 };
-pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
+pub(super) const LAST_NAME: NurandParams = NurandParams { a: 255, c: 180 };
+pub(super) const CUSTOMER_ID: NurandParams = NurandParams { a: 1_023, c: 417 };
+pub(super) const ITEM_ID: NurandParams = NurandParams { a: 8_191, c: 2_903 };
 
 /// A seeded generator of TPC-C's random numbers and strings.
 pub(super) struct Random(pub(super) ChaCha8Rng);
@@ -43,12 +43,12 @@ impl Random {
     }
 
     /// Returns true with a probability of `percent` %.
-    pub(super) fn percent(&mut self, percent: u32) -> bool {
+    pub(super) fn chance(&mut self, percent: u32) -> bool {
         self.0.random_ratio(percent, 100)
     }
 
     /// Returns a non-uniform random number in `range`: the function NURand of TPC-C clause 2.1.6.
-    pub(super) fn nurand(&mut self, skew: Skew, range: RangeInclusive<i32>) -> i32 {
+    pub(super) fn nurand(&mut self, skew: NurandParams, range: RangeInclusive<i32>) -> i32 {
         let (low, high) = (*range.start(), *range.end());
         ((self.uniform(0..=skew.a) | self.uniform(range)) + skew.c) % (high - low + 1) + low
     }
@@ -76,9 +76,9 @@ impl Random {
     }
 
     /// Returns a random string for the TPC-C columns `i_data` and `s_data`. One in ten contains "ORIGINAL".
-    pub(super) fn goods_data(&mut self) -> String {
+    pub(super) fn item_data(&mut self) -> String {
         let mut data = self.text(26..=50);
-        if self.percent(10) {
+        if self.chance(10) {
             let at = self.0.random_range(0..=data.len() - ORIGINAL.len());
             data.replace_range(at..at + ORIGINAL.len(), ORIGINAL);
         }

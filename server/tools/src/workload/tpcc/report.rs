@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Map, Value, json};
 
-use super::{input::Kind, transactions::Completion};
+use super::{input::TransactionKind, transactions::Completion};
 use crate::output::{Output, Table};
 
 /// The histogram rounds each latency down to this many significant bits. That keeps it small, and makes a percentile at
@@ -56,36 +56,42 @@ impl Histogram {
 /// The combined statistics of all terminals. Points in time are values of `Driver::now`.
 #[derive(Default)]
 pub(super) struct Report {
-    began: Duration,
-    transactions: BTreeMap<Kind, Histogram>,
+    started_at: Duration,
+    transactions: BTreeMap<TransactionKind, Histogram>,
     statements: BTreeMap<&'static str, Histogram>,
     errors: BTreeMap<String, u64>,
     rollbacks: u64,
     /// The number of transaction attempts that failed without committing, and were retried.
     pub(super) retries: u64,
     /// Transactions whose answer to COMMIT was lost.
-    pub(super) unknown: u64,
+    pub(super) unknown_commits: u64,
     last_completion: Duration,
     longest_pause: Duration,
 }
 
 impl Report {
     pub(super) fn new(began: Duration) -> Report {
-        Report { began, last_completion: began, ..Report::default() }
+        Report { started_at: began, last_completion: began, ..Report::default() }
     }
 
-    pub(super) fn transaction(&mut self, kind: Kind, completion: Completion, began: Duration, ended: Duration) {
+    pub(super) fn record_transaction(
+        &mut self,
+        kind: TransactionKind,
+        completion: Completion,
+        began: Duration,
+        ended: Duration,
+    ) {
         self.transactions.entry(kind).or_default().add(ended - began);
         self.rollbacks += u64::from(completion == Completion::Rollback);
         self.longest_pause = self.longest_pause.max(ended.saturating_sub(self.last_completion));
         self.last_completion = ended;
     }
 
-    pub(super) fn statement(&mut self, name: &'static str, latency: Duration) {
+    pub(super) fn record_statement(&mut self, name: &'static str, latency: Duration) {
         self.statements.entry(name).or_default().add(latency);
     }
 
-    pub(super) fn error(&mut self, description: String) {
+    pub(super) fn record_error(&mut self, description: String) {
         *self.errors.entry(description).or_default() += 1;
     }
 
@@ -95,22 +101,22 @@ impl Report {
     }
 
     /// Returns the number of New-Orders, including rolled-back ones, which tpmC also counts (clause 5.4.2).
-    fn new_orders(&self) -> u64 {
-        self.transactions.get(&Kind::NewOrder).map_or(0, |histogram| histogram.count)
+    fn new_order_count(&self) -> u64 {
+        self.transactions.get(&TransactionKind::NewOrder).map_or(0, |histogram| histogram.count)
     }
 
     pub(super) fn committed_orders(&self) -> u64 {
-        self.new_orders() - self.rollbacks
+        self.new_order_count() - self.rollbacks
     }
 
     /// Formats the report of a TPC-C run that ended at `now`. The text ends with a newline.
     pub(super) fn render(&self, now: Duration, output: Output, with_statements: bool) -> String {
-        let seconds = (now - self.began).as_secs_f64();
-        let tpmc = self.new_orders() as f64 * 60.0 / seconds;
+        let seconds = (now - self.started_at).as_secs_f64();
+        let tpmc = self.new_order_count() as f64 * 60.0 / seconds;
         let pause = self.longest_pause.max(now.saturating_sub(self.last_completion)).as_secs_f64();
         let transactions = self.transactions.iter().map(|(kind, histogram)| histogram.row(kind.name()));
         let statements = self.statements.iter().map(|(name, histogram)| histogram.row(name));
-        let (completed, Report { rollbacks, retries, unknown, .. }) = (self.completed_total(), self);
+        let (completed, Report { rollbacks, retries, unknown_commits: unknown, .. }) = (self.completed_total(), self);
         if output == Output::Json {
             let object = |row: Vec<Value>| COLUMNS.map(String::from).into_iter().zip(row).collect::<Map<_, _>>();
             let report = json!({
@@ -143,9 +149,9 @@ mod tests {
         let mut report = Report::new(began);
         for ms in 1..=100 {
             let completion = if ms == 1 { Completion::Rollback } else { Completion::Commit };
-            report.transaction(Kind::NewOrder, completion, began, began + Duration::from_millis(ms));
+            report.record_transaction(TransactionKind::NewOrder, completion, began, began + Duration::from_millis(ms));
         }
-        report.transaction(Kind::Payment, Completion::Commit, began, began + Duration::from_secs(1));
+        report.record_transaction(TransactionKind::Payment, Completion::Commit, began, began + Duration::from_secs(1));
         let json: Value = serde_json::from_str(&report.render(Duration::from_secs(35), Output::Json, false)).unwrap();
         assert_eq!((&json["tpmc"], &json["longest_pause_seconds"]), (&json!(200.0), &json!(29.0)));
         assert_eq!(report.committed_orders(), 99);

@@ -103,7 +103,7 @@ const BORDERS_OF_A_STATEMENT: usize = 100;
 
 /// Returns the statements that split the TPC-C tables and indexes into one region per warehouse. Only those whose key
 /// starts with the warehouse id are split.
-pub(super) fn splits(warehouses: i32) -> Vec<String> {
+pub(super) fn split_statements(warehouses: i32) -> Vec<String> {
     let borders: Vec<_> = (2..=warehouses).map(|warehouse| format!("({warehouse})")).collect();
     let tables =
         ["warehouse", "stock", "district", "customer", "order", "new_order", "order_line"].map(|name| ("TABLE", name));

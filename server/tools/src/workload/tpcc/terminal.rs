@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use super::{
     super::{
         driver::{CONNECT_AGAIN_AFTER, Driver, LoadOptions, error_summary},
-        session::{Attempt, Session},
+        session::{Session, TransactionAttempt},
     },
-    RunOptions, Size,
+    RunOptions, Scale,
     input::{Input, InputGenerator},
     report::Report,
     transactions::{Completion, Failure, Transaction},
@@ -30,7 +30,7 @@ const CONFLICT: &str = "40";
 const THINK_TIME_MAX: f64 = 10.0;
 
 /// How one attempt at a transaction ended.
-enum AttemptEnd {
+enum AttemptOutcome {
     Complete(Completion),
     /// The attempt certainly committed nothing, so the transaction can be retried.
     Retry,
@@ -39,14 +39,14 @@ enum AttemptEnd {
 }
 
 pub(super) struct Terminal<'a> {
-    drive: &'a Driver,
+    driver: &'a Driver,
     report: &'a Mutex<Report>,
     options: &'a RunOptions,
-    /// The end of the run, as a value of `Driver::now`.
-    until: Duration,
-    seat: u64,
+    /// The end of the run, as a value of `Driver::elapsed`.
+    deadline: Duration,
+    number: u64,
     /// The index of the current server, modulo the number of servers. Each failover increments it.
-    server: usize,
+    server_index: usize,
     session: Option<Session>,
 }
 
@@ -59,54 +59,56 @@ impl<'a> Terminal<'a> {
         terminal_number: u64,
     ) -> Terminal<'a> {
         Terminal {
-            drive,
+            driver: drive,
             report,
             options,
-            until,
-            seat: terminal_number,
-            server: terminal_number as usize,
+            deadline: until,
+            number: terminal_number,
+            server_index: terminal_number as usize,
             session: None,
         }
     }
 
     /// Runs TPC-C transactions until the end of the run. Fails on a wrong answer, or on an error that a retry cannot
     /// fix.
-    pub(super) async fn run(mut self, size: Size, pace: &LoadOptions) -> anyhow::Result<()> {
-        let mut inputs = InputGenerator::new(size, pace.seed, self.seat);
-        while self.drive.now() < self.until {
-            let input = inputs.draw();
-            let (keying, mean_thinking) = input.kind().wait_seconds();
+    pub(super) async fn run(mut self, size: Scale, pace: &LoadOptions) -> anyhow::Result<()> {
+        let mut inputs = InputGenerator::new(size, pace.seed, self.number);
+        while self.driver.elapsed() < self.deadline {
+            let input = inputs.next_input();
+            let (keying, mean_thinking) = input.kind().keying_and_think_seconds();
             if self.options.think_times {
                 self.wait(keying).await;
             }
-            self.enter(inputs.warehouse, &input).await?;
+            self.run_with_retries(inputs.warehouse, &input).await?;
             if self.options.think_times {
                 let exponential = -inputs.random.0.random::<f64>().ln();
                 self.wait(mean_thinking * exponential.clamp(0.0, THINK_TIME_MAX)).await;
             }
-            self.drive.rest(pace, &mut inputs.random.0).await;
+            self.driver.pause_for_rate(pace, &mut inputs.random.0).await;
         }
         Ok(())
     }
 
     /// Sleeps for `seconds`, or until the end of the run if that is sooner.
     async fn wait(&self, seconds: f64) {
-        SystemClock.sleep(Duration::from_secs_f64(seconds).min(self.until.saturating_sub(self.drive.now()))).await;
+        SystemClock
+            .sleep(Duration::from_secs_f64(seconds).min(self.deadline.saturating_sub(self.driver.elapsed())))
+            .await;
     }
 
     /// Runs a transaction, retrying until it completes or its outcome is unknown. Its latency includes all attempts.
-    async fn enter(&mut self, warehouse: i32, input: &Input) -> anyhow::Result<()> {
-        let began = self.drive.now();
-        while self.drive.now() < self.until {
+    async fn run_with_retries(&mut self, warehouse: i32, input: &Input) -> anyhow::Result<()> {
+        let began = self.driver.elapsed();
+        while self.driver.elapsed() < self.deadline {
             let Some(session) = self.take_session().await else { continue };
             match self.attempt(session, warehouse, input).await? {
-                AttemptEnd::Complete(completion) => {
-                    self.report.lock().transaction(input.kind(), completion, began, self.drive.now());
+                AttemptOutcome::Complete(completion) => {
+                    self.report.lock().record_transaction(input.kind(), completion, began, self.driver.elapsed());
                     break;
                 }
-                AttemptEnd::Retry => self.report.lock().retries += 1,
-                AttemptEnd::Unknown => {
-                    self.report.lock().unknown += 1;
+                AttemptOutcome::Retry => self.report.lock().retries += 1,
+                AttemptOutcome::Unknown => {
+                    self.report.lock().unknown_commits += 1;
                     break;
                 }
             }
@@ -120,23 +122,25 @@ impl<'a> Terminal<'a> {
         if self.session.is_some() {
             return self.session.take();
         }
-        let opened = self.drive.open_at(self.drive.server(self.server), self.options.isolation.level()).await;
+        let opened =
+            self.driver.connect_at_level(self.driver.server(self.server_index), self.options.isolation.level()).await;
         if let Err(error) = &opened {
-            self.report.lock().error(format!("connecting: {error}"));
-            self.server += 1;
+            self.report.lock().record_error(format!("connecting: {error}"));
+            self.server_index += 1;
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
         }
         opened.ok()
     }
 
     /// Makes one attempt at a transaction. Keeps the session if it is still usable, otherwise moves to the next server.
-    async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptEnd> {
-        let (drive, report) = (self.drive, self.report);
-        let mut transaction = Transaction { attempt: Attempt::new(&session), drive, report, warehouse };
+    async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptOutcome> {
+        let (drive, report) = (self.driver, self.report);
+        let mut transaction =
+            Transaction { attempt: TransactionAttempt::new(&session), driver: drive, report, warehouse };
         let error = match timeout(drive.timeout, transaction.run(input)).await {
             Ok(Ok(completion)) => {
                 self.session = Some(session);
-                return Ok(AttemptEnd::Complete(completion));
+                return Ok(AttemptOutcome::Complete(completion));
             }
             Ok(Err(Failure::WrongAnswer(description))) => bail!("{}: {description}", input.kind().name()),
             Ok(Err(Failure::Server(error))) => Some(error),
@@ -148,18 +152,18 @@ impl<'a> Terminal<'a> {
         if let Some(refusal) = refusal.filter(|_| PERMANENT.into_iter().any(is_of)) {
             bail!("{}: {} {refusal}", input.kind().name(), refusal.code().code());
         }
-        report.lock().error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), error_summary));
+        report.lock().record_error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), error_summary));
         let is_retried = outcome == Outcome::Fail;
         if is_retried
             && is_of(CONFLICT)
-            && matches!(timeout(drive.timeout, session.batch("ROLLBACK")).await, Ok(Ok(())))
+            && matches!(timeout(drive.timeout, session.batch_execute("ROLLBACK")).await, Ok(Ok(())))
         {
             self.session = Some(session);
         } else {
             drop(session);
-            self.server += 1;
+            self.server_index += 1;
             SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
         }
-        Ok(if is_retried { AttemptEnd::Retry } else { AttemptEnd::Unknown })
+        Ok(if is_retried { AttemptOutcome::Retry } else { AttemptOutcome::Unknown })
     }
 }

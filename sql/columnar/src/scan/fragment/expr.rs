@@ -92,30 +92,31 @@ pub(super) struct Node {
 #[derive(Default)]
 pub(super) struct Encoder {
     constants: Vec<ArrayRef>,
-    nodes: usize,
+    node_count: usize,
 }
 
 impl Encoder {
     /// Encodes an expression; `None` if stores cannot compute it or it is too large.
-    pub(super) fn node(&mut self, expr: &Arc<dyn PhysicalExpr>) -> Option<Node> {
-        self.at_level(expr, 0)
+    pub(super) fn encode(&mut self, expr: &Arc<dyn PhysicalExpr>) -> Option<Node> {
+        self.encode_at_depth(expr, 0)
     }
 
-    fn at_level(&mut self, expr: &Arc<dyn PhysicalExpr>, level: usize) -> Option<Node> {
-        self.nodes += 1;
-        let (kind, detail) = self.kind(expr.as_ref()).filter(|_| self.nodes <= MOST_NODES && level < MOST_LEVELS)?;
-        let operands = expr.children().into_iter().map(|operand| self.at_level(operand, level + 1));
+    fn encode_at_depth(&mut self, expr: &Arc<dyn PhysicalExpr>, level: usize) -> Option<Node> {
+        self.node_count += 1;
+        let (kind, detail) =
+            self.encode_kind(expr.as_ref()).filter(|_| self.node_count <= MOST_NODES && level < MOST_LEVELS)?;
+        let operands = expr.children().into_iter().map(|operand| self.encode_at_depth(operand, level + 1));
         Some(Node { kind: kind.into(), detail: detail.try_into().ok()?, operands: operands.collect::<Option<_>>()? })
     }
 
-    fn kind(&mut self, expr: &dyn PhysicalExpr) -> Option<(Kind, usize)> {
+    fn encode_kind(&mut self, expr: &dyn PhysicalExpr) -> Option<(Kind, usize)> {
         let position = |operator: &Operator| OPERATORS.iter().position(|candidate| candidate == operator);
         Some(if let Some(column) = expr.downcast_ref::<Column>() {
             (Kind::Column, column.index())
         } else if let Some(literal) = expr.downcast_ref::<Literal>() {
-            (Kind::Constant, self.constant(literal.value())?)
+            (Kind::Constant, self.add_constant(literal.value())?)
         } else if let Some(cast) = expr.downcast_ref::<CastExpr>() {
-            (Kind::Cast, self.constant(&ScalarValue::try_new_null(cast.cast_type()).ok()?)?)
+            (Kind::Cast, self.add_constant(&ScalarValue::try_new_null(cast.cast_type()).ok()?)?)
         } else if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
             (Kind::Binary, position(binary.op()).filter(|_| !binary.op().is_numerical_operators())?)
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
@@ -136,13 +137,13 @@ impl Encoder {
         })
     }
 
-    fn constant(&mut self, value: &ScalarValue) -> Option<usize> {
+    fn add_constant(&mut self, value: &ScalarValue) -> Option<usize> {
         self.constants.push(value.to_array().ok()?);
         Some(self.constants.len() - 1)
     }
 
     /// Returns the collected constants, encoded for `FragmentSpec.constants`; empty if there are none.
-    pub(super) fn constants(self) -> Option<Bytes> {
+    pub(super) fn encode_constants(self) -> Option<Bytes> {
         if self.constants.is_empty() {
             return Some(Bytes::new());
         }
@@ -163,13 +164,13 @@ impl Decoder {
         Some(Decoder { schema, constants: row.iter().map(first).collect::<Option<_>>()? })
     }
 
-    pub(super) fn exprs(&self, nodes: &[Node]) -> Option<Vec<Arc<dyn PhysicalExpr>>> {
-        nodes.iter().map(|node| self.expr(node)).collect()
+    pub(super) fn decode_exprs(&self, nodes: &[Node]) -> Option<Vec<Arc<dyn PhysicalExpr>>> {
+        nodes.iter().map(|node| self.decode_expr(node)).collect()
     }
 
     /// Compiles an encoded expression tree into a DataFusion expression; `None` if the encoding is invalid.
-    pub(super) fn expr(&self, node: &Node) -> Option<Arc<dyn PhysicalExpr>> {
-        let (at, negated, operands) = (node.detail as usize, node.detail == 1, self.exprs(&node.operands)?);
+    pub(super) fn decode_expr(&self, node: &Node) -> Option<Arc<dyn PhysicalExpr>> {
+        let (at, negated, operands) = (node.detail as usize, node.detail == 1, self.decode_exprs(&node.operands)?);
         Some(match (Kind::try_from(node.kind).ok()?, &operands[..]) {
             (Kind::Column, []) => Arc::new(Column::new(self.schema.fields().get(at)?.name(), at)),
             (Kind::Constant, []) => Arc::new(Literal::new(self.constants.get(at)?.clone())),

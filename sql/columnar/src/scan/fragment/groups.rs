@@ -31,7 +31,7 @@ use futures::{Stream, TryStreamExt, stream};
 use prost::Message;
 
 use super::{
-    Fragment, evaluated,
+    Fragment, evaluate_all,
     expr::{Decoder, Node},
 };
 
@@ -47,11 +47,11 @@ pub(super) struct GroupingSpec {
     #[prost(message, repeated, tag = "1")]
     pub(super) keys: Vec<Node>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) calls: Vec<CallSpec>,
+    pub(super) calls: Vec<AggregateCallSpec>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct CallSpec {
+pub(super) struct AggregateCallSpec {
     /// DataFusion's name of the aggregate function.
     #[prost(string, tag = "1")]
     pub(super) function: String,
@@ -62,7 +62,7 @@ pub(super) struct CallSpec {
     pub(super) filter: Option<Node>,
 }
 
-struct Call {
+struct CompiledAggregate {
     function: AggregateFunctionExpr,
     filter: Option<Arc<dyn PhysicalExpr>>,
     /// The number of columns that this aggregate's partial state occupies in a batch.
@@ -72,35 +72,35 @@ struct Call {
 /// A compiled [`GroupingSpec`].
 pub(super) struct Grouping {
     keys: Vec<Arc<dyn PhysicalExpr>>,
-    calls: Vec<Call>,
+    calls: Vec<CompiledAggregate>,
     /// The schema of a batch of partial aggregate states: the group keys, then the state columns of each call.
-    pub(super) states: SchemaRef,
+    pub(super) state_schema: SchemaRef,
 }
 
 impl Grouping {
     pub(super) fn decode(spec: &GroupingSpec, decoder: &Decoder) -> Option<Self> {
-        let keys = decoder.exprs(&spec.keys)?;
+        let keys = decoder.decode_exprs(&spec.keys)?;
         let mut types = keys.iter().map(|key| key.data_type(&decoder.schema).ok()).collect::<Option<Vec<_>>>()?;
         let mut calls = Vec::with_capacity(spec.calls.len());
         for call in &spec.calls {
             let functions = [count_udaf, sum_udaf, min_udaf, max_udaf, avg_udaf, bool_and_udaf, bool_or_udaf];
             let function =
                 functions.into_iter().map(|function| function()).find(|candidate| candidate.name() == call.function)?;
-            let builder = AggregateExprBuilder::new(function, decoder.exprs(&call.arguments)?);
+            let builder = AggregateExprBuilder::new(function, decoder.decode_exprs(&call.arguments)?);
             let function = builder.schema(Arc::clone(&decoder.schema)).alias(&call.function).build().ok()?;
             let state =
                 function.state_fields().ok().filter(|_| keys.is_empty() || function.groups_accumulator_supported())?;
             types.extend(state.iter().map(|field| field.data_type().clone()));
-            let filter = decoder.exprs(call.filter.as_slice())?.pop();
-            calls.push(Call { function, filter, width: state.len() });
+            let filter = decoder.decode_exprs(call.filter.as_slice())?.pop();
+            calls.push(CompiledAggregate { function, filter, width: state.len() });
         }
         let fields = Vec::from_iter(types.into_iter().map(|data_type| Field::new("", data_type, true)));
         let mark = std::collections::HashMap::from([(STATES.to_owned(), String::new())]);
-        Some(Grouping { keys, calls, states: Arc::new(Schema::new(fields).with_metadata(mark)) })
+        Some(Grouping { keys, calls, state_schema: Arc::new(Schema::new(fields).with_metadata(mark)) })
     }
 
     /// Splits a batch of partial aggregate states by aggregate call: yields the columns that hold each call's state.
-    fn states_of<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
+    fn split_states<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
         self.calls.iter().scan(self.keys.len(), |at, call| {
             *at += call.width;
             Some(&page.columns()[*at - call.width..*at])
@@ -118,7 +118,7 @@ impl fmt::Display for Grouping {
 }
 
 /// The partial aggregate states of a [`Grouping`], for the rows added so far.
-pub(super) enum Groups {
+pub(super) enum GroupStates {
     /// The single group of an aggregate without GROUP BY.
     One(Vec<Box<dyn Accumulator>>),
     Many {
@@ -128,15 +128,18 @@ pub(super) enum Groups {
     },
 }
 
-impl Groups {
+impl GroupStates {
     pub(super) fn new(grouping: &Grouping) -> Result<Self> {
         let functions = grouping.calls.iter().map(|call| &call.function);
         if grouping.keys.is_empty() {
-            return functions.map(AggregateFunctionExpr::create_accumulator).collect::<Result<_>>().map(Groups::One);
+            return functions
+                .map(AggregateFunctionExpr::create_accumulator)
+                .collect::<Result<_>>()
+                .map(GroupStates::One);
         }
-        let schema = grouping.states.project(&Vec::from_iter(0..grouping.keys.len()))?;
+        let schema = grouping.state_schema.project(&Vec::from_iter(0..grouping.keys.len()))?;
         let states = functions.map(AggregateFunctionExpr::create_groups_accumulator).collect::<Result<_>>()?;
-        Ok(Groups::Many {
+        Ok(GroupStates::Many {
             keys: new_group_values(Arc::new(schema), &GroupClustering::None)?,
             states,
             places: Vec::new(),
@@ -147,21 +150,21 @@ impl Groups {
         if rows.num_rows() == 0 {
             return Ok(());
         }
-        if let Groups::Many { keys, places, .. } = self {
-            keys.intern(&evaluated(&grouping.keys, rows)?, places)?;
+        if let GroupStates::Many { keys, places, .. } = self {
+            keys.intern(&evaluate_all(&grouping.keys, rows)?, places)?;
         }
-        for (at, Call { function, filter, .. }) in grouping.calls.iter().enumerate() {
+        for (at, CompiledAggregate { function, filter, .. }) in grouping.calls.iter().enumerate() {
             // Apply FILTER before evaluating the arguments, which may fail for the rows that it excludes.
-            let holds = evaluated(filter.as_slice(), rows)?.pop();
+            let holds = evaluate_all(filter.as_slice(), rows)?.pop();
             let holds = holds.as_deref().map(as_boolean_array).transpose()?;
             let filtered_rows = holds.map_or_else(|| Ok(rows.clone()), |holds| filter_record_batch(rows, holds))?;
-            let arguments = evaluated(&function.expressions(), &filtered_rows)?;
+            let arguments = evaluate_all(&function.expressions(), &filtered_rows)?;
             match (&mut *self, holds) {
-                (Groups::One(states), _) => states[at].update_batch(&arguments)?,
-                (Groups::Many { keys, states, places }, None) => {
+                (GroupStates::One(states), _) => states[at].update_batch(&arguments)?,
+                (GroupStates::Many { keys, states, places }, None) => {
                     states[at].update_batch(&arguments, places, None, keys.len())?;
                 }
-                (Groups::Many { keys, states, places }, Some(holds)) => {
+                (GroupStates::Many { keys, states, places }, Some(holds)) => {
                     let kept_places = places.iter().zip(holds).filter(|(_, holds)| *holds == Some(true));
                     let places = Vec::from_iter(kept_places.map(|(place, _)| *place));
                     states[at].update_batch(&arguments, &places, None, keys.len())?;
@@ -172,10 +175,12 @@ impl Groups {
     }
 
     fn merge(&mut self, grouping: &Grouping, page: &RecordBatch) -> Result<()> {
-        let columns = grouping.states_of(page);
+        let columns = grouping.split_states(page);
         match self {
-            Groups::One(states) => states.iter_mut().zip(columns).try_for_each(|(state, more)| state.merge_batch(more)),
-            Groups::Many { keys, states, places } => {
+            GroupStates::One(states) => {
+                states.iter_mut().zip(columns).try_for_each(|(state, more)| state.merge_batch(more))
+            }
+            GroupStates::Many { keys, states, places } => {
                 keys.intern(&page.columns()[..grouping.keys.len()], places)?;
                 states.iter_mut().zip(columns).try_for_each(|(state, more)| state.merge_batch(more, places, keys.len()))
             }
@@ -183,7 +188,7 @@ impl Groups {
     }
 
     fn is_full(&self) -> bool {
-        let Groups::Many { keys, states, .. } = self else { return false };
+        let GroupStates::Many { keys, states, .. } = self else { return false };
         keys.size() + states.iter().map(|state| state.size()).sum::<usize>() > GROUP_BYTES
     }
 
@@ -191,13 +196,13 @@ impl Groups {
     pub(super) fn finish(self, schema: &SchemaRef) -> Result<RecordBatch> {
         let mut columns = Vec::new();
         match self {
-            Groups::One(states) => {
+            GroupStates::One(states) => {
                 for mut state in states {
                     columns.extend(state.state()?.iter().map(ScalarValue::to_array).collect::<Result<Vec<_>>>()?);
                 }
             }
-            Groups::Many { keys, .. } if keys.is_empty() => return Ok(RecordBatch::new_empty(Arc::clone(schema))),
-            Groups::Many { mut keys, states, .. } => {
+            GroupStates::Many { keys, .. } if keys.is_empty() => return Ok(RecordBatch::new_empty(Arc::clone(schema))),
+            GroupStates::Many { mut keys, states, .. } => {
                 columns.extend(keys.emit(EmitTo::All)?);
                 for mut state in states {
                     columns.extend(state.state(EmitTo::All)?);
@@ -224,11 +229,11 @@ pub fn aggregated(
         let (fragment, schema) = (Arc::clone(&fragment), Arc::clone(&schema));
         async move {
             let (Some(mut pages), Some(grouping)) = (pages, &fragment.grouping) else { return Ok(None) };
-            let mut groups = Groups::new(grouping)?;
+            let mut groups = GroupStates::new(grouping)?;
             while let Some(page) = pages.try_next().await? {
                 match has_states(&page) {
-                    true => groups.merge(grouping, &page.with_schema(Arc::clone(&grouping.states))?)?,
-                    false => groups.add(grouping, &fragment.filtered(&page)?)?,
+                    true => groups.merge(grouping, &page.with_schema(Arc::clone(&grouping.state_schema))?)?,
+                    false => groups.add(grouping, &fragment.apply_conditions(&page)?)?,
                 }
                 if groups.is_full() {
                     return Ok(Some((groups.finish(&schema)?, Some(pages))));

@@ -36,7 +36,7 @@ use prost::Message;
 
 use self::{
     expr::{Decoder, Node},
-    groups::{Grouping, GroupingSpec, Groups},
+    groups::{GroupStates, Grouping, GroupingSpec},
 };
 pub use self::{
     extract::push_down,
@@ -92,14 +92,14 @@ impl Fragment {
         let decoder = Decoder::new(Arc::clone(&schema), &spec.constants)?;
         let sort = |sort: &SortSpec| {
             let options = SortOptions { descending: sort.descending, nulls_first: sort.nulls_first };
-            Some(PhysicalSortExpr::new(decoder.expr(&sort.value)?, options))
+            Some(PhysicalSortExpr::new(decoder.decode_expr(&sort.value)?, options))
         };
         let grouping = match &spec.grouping {
             Some(grouping) => Some(Grouping::decode(grouping, &decoder)?),
             None => None,
         };
         Some(Fragment {
-            conditions: decoder.exprs(&spec.conditions)?,
+            conditions: decoder.decode_exprs(&spec.conditions)?,
             order: spec.order.iter().map(sort).collect::<Option<_>>()?,
             fetch: spec.fetch.try_into().ok()?,
             grouping,
@@ -116,20 +116,20 @@ impl Fragment {
     /// Returns whether the fragment's partial aggregate states have the column types of `schema`.
     fn matches_schema(&self, schema: &Schema) -> bool {
         let types = |schema: &Schema| Vec::from_iter(schema.fields().iter().map(|field| field.data_type().clone()));
-        self.grouping.as_ref().is_some_and(|grouping| types(&grouping.states) == types(schema))
+        self.grouping.as_ref().is_some_and(|grouping| types(&grouping.state_schema) == types(schema))
     }
 
     /// Runs the pushed-down operators on one batch of scanned rows. Returns the rows that the query may need, in their
     /// original order, or their partial aggregate states.
     pub fn run(&self, page: &RecordBatch) -> Result<RecordBatch> {
-        let rows = self.filtered(page)?;
+        let rows = self.apply_conditions(page)?;
         let Some(grouping) = &self.grouping else { return self.top_n(rows) };
-        let mut groups = Groups::new(grouping)?;
+        let mut groups = GroupStates::new(grouping)?;
         groups.add(grouping, &rows)?;
-        groups.finish(&grouping.states)
+        groups.finish(&grouping.state_schema)
     }
 
-    fn filtered(&self, page: &RecordBatch) -> Result<RecordBatch> {
+    fn apply_conditions(&self, page: &RecordBatch) -> Result<RecordBatch> {
         self.conditions.iter().try_fold(page.clone(), |rows, condition| batch_filter(&rows, condition))
     }
 
@@ -156,6 +156,6 @@ impl std::fmt::Display for Fragment {
     }
 }
 
-fn evaluated(exprs: &[Arc<dyn PhysicalExpr>], rows: &RecordBatch) -> Result<Vec<ArrayRef>> {
+fn evaluate_all(exprs: &[Arc<dyn PhysicalExpr>], rows: &RecordBatch) -> Result<Vec<ArrayRef>> {
     exprs.iter().map(|expr| expr.evaluate(rows)?.into_array(rows.num_rows())).collect()
 }

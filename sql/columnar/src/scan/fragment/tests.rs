@@ -13,7 +13,7 @@ use futures::{TryStreamExt, executor::block_on, stream};
 use kv::{ScanChunk, StoreScan};
 use proptest::{collection::vec, option, prelude::*};
 
-use super::{expr::Encoder, groups::CallSpec, *};
+use super::{expr::Encoder, groups::AggregateCallSpec, *};
 use crate::scan::store::{RowScan, from_ipc};
 
 type Row = (Option<i64>, Option<i64>);
@@ -29,19 +29,19 @@ fn rows_of(page: &RecordBatch) -> Vec<Row> {
 }
 
 fn column(at: usize, encoder: &mut Encoder) -> Node {
-    encoder.node(&(Arc::new(Column::new("", at)) as _)).unwrap()
+    encoder.encode(&(Arc::new(Column::new("", at)) as _)).unwrap()
 }
 
 /// Encodes a fragment that filters by `v > least`, and then runs the operators that `more` returns.
 fn above(least: impl Into<ScalarValue>, more: impl FnOnce(&mut Encoder) -> FragmentSpec) -> Bytes {
     let mut encoder = Encoder::default();
     let test = BinaryExpr::new(Arc::new(Column::new("v", 1)), Operator::Gt, lit(least.into()));
-    let (conditions, more) = (vec![encoder.node(&(Arc::new(test) as _)).unwrap()], more(&mut encoder));
-    FragmentSpec { conditions, constants: encoder.constants().unwrap(), ..more }.encode_to_vec().into()
+    let (conditions, more) = (vec![encoder.encode(&(Arc::new(test) as _)).unwrap()], more(&mut encoder));
+    FragmentSpec { conditions, constants: encoder.encode_constants().unwrap(), ..more }.encode_to_vec().into()
 }
 
 fn by_k(function: &str, encoder: &mut Encoder) -> FragmentSpec {
-    let call = CallSpec { function: function.to_owned(), arguments: vec![column(1, encoder)], filter: None };
+    let call = AggregateCallSpec { function: function.to_owned(), arguments: vec![column(1, encoder)], filter: None };
     let grouping = GroupingSpec { keys: vec![column(0, encoder)], calls: vec![call] };
     FragmentSpec { grouping: Some(grouping), ..FragmentSpec::default() }
 }

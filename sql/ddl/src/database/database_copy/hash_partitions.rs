@@ -9,13 +9,13 @@ use catalog::{
 };
 use table::{codec::Xmin, expression::Expression, write::Target};
 
-use super::{DatabaseCopy, RecordSource, records::Cursor};
+use super::{DatabaseCopy, RecordSource, records::RecordCursor};
 use crate::table::rewrite::{Rewrite, RowCopier, Source};
 
 impl DatabaseCopy<'_> {
     /// Returns whether the partition constraint of `old` has a hash that may depend on oids.
-    fn is_rehashed(&self, old: &TableDescriptor) -> SqlResult<bool> {
-        let new = self.stored(old)?;
+    fn needs_rehash(&self, old: &TableDescriptor) -> SqlResult<bool> {
+        let new = self.decoding_descriptor(old)?;
         let partition = new.family.partition.as_ref();
         let Some(partition) = partition.filter(|partition| partition.constraint.contains(pg::SATISFIES_HASH_PARTITION))
         else {
@@ -31,12 +31,12 @@ impl DatabaseCopy<'_> {
     pub(super) fn rehashed_partitions(&self) -> SqlResult<Vec<Vec<Table>>> {
         let mut roots = BTreeSet::new();
         for table in self.tables() {
-            if self.is_rehashed(&table)? {
-                roots.extend(self.old.upwards(table.id).last().map(|root| root.id));
+            if self.needs_rehash(&table)? {
+                roots.extend(self.source_catalog.upwards(table.id).last().map(|root| root.id));
             }
         }
         let leaves = |root: u32| {
-            let mut members = Vec::from_iter(self.old.with_partitions(root).into_iter().cloned());
+            let mut members = Vec::from_iter(self.source_catalog.with_partitions(root).into_iter().cloned());
             members.retain(|member| member.family.partitioned_by.is_none());
             members.sort_by_key(|member| member.storage_id);
             members
@@ -45,7 +45,7 @@ impl DatabaseCopy<'_> {
     }
 
     /// Returns how the rows of the partition `old` become rows of `new`, whose columns may be in another order.
-    fn conversion(&self, old: &TableDescriptor, new: &TableDescriptor) -> Rewrite {
+    fn row_conversion(&self, old: &TableDescriptor, new: &TableDescriptor) -> Rewrite {
         let sources = new.columns.iter().map(|column| match old.place_of(&column.name) {
             Ok(at) if !column.hidden => {
                 self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles)
@@ -67,9 +67,9 @@ impl DatabaseCopy<'_> {
         for partition in partitions {
             let (new, settings) = (Arc::new(self.add_table(partition)?.new), self.owner_settings(partition));
             let (target, mut writer) = (Target::new(Arc::clone(&new)), None);
-            let mut cursor = Cursor::new(source.read(ranges.clone()));
+            let mut cursor = RecordCursor::new(source.read(ranges.clone()));
             for old in partitions {
-                let (stored, rewrite) = (self.stored(old)?, self.conversion(old, &new));
+                let (stored, rewrite) = (self.decoding_descriptor(old)?, self.row_conversion(old, &new));
                 let mut copier =
                     RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
                 let writer = writer.get_or_insert_with(|| copier.writer(Xmin::FROZEN));

@@ -47,10 +47,10 @@ use table::{
     statistics::{Summary, column, object::Definition},
 };
 
-use self::{records::Cursor, renumbering::Renumbering, roles::RoleMapping};
+use self::{records::RecordCursor, renumbering::ObjectIdMap, roles::RoleMapping};
 use crate::{
     PendingDdl,
-    table::rewrite::{Rewrite, RowCopier, Source, missing_value},
+    table::rewrite::{Rewrite, RowCopier, Source, convert_missing_value},
 };
 
 pub use self::records::{RecordSource, Records};
@@ -97,13 +97,13 @@ struct DatabaseCopy<'a> {
     /// The transaction that commits the new database.
     txn: &'a Txn,
     pending: &'a mut PendingDdl,
-    original: SourceDatabase<'a>,
-    new: &'a Database,
+    source: SourceDatabase<'a>,
+    new_database: &'a Database,
     /// The original's catalog.
-    old: CatalogSnapshot,
+    source_catalog: CatalogSnapshot,
     /// The catalog of the new database.
-    copy: CatalogSnapshot,
-    ids: Arc<Renumbering>,
+    new_catalog: CatalogSnapshot,
+    ids: Arc<ObjectIdMap>,
     roles: RoleMapping<'a>,
 }
 
@@ -123,9 +123,20 @@ pub async fn copy(
     }
     copy.private = true;
     old.tables().try_for_each(|table| table.check_collator_versions())?;
-    let ids = Arc::new(Renumbering::new(gateway, &old).await?);
+    let ids = Arc::new(ObjectIdMap::new(gateway, &old).await?);
     let roles = RoleMapping::new(original.all.roles(), pending.catalog.roles());
-    let mut job = DatabaseCopy { gateway, backend, txn, pending, original, new, old, copy, ids, roles };
+    let mut job = DatabaseCopy {
+        gateway,
+        backend,
+        txn,
+        pending,
+        source: original,
+        new_database: new,
+        source_catalog: old,
+        new_catalog: copy,
+        ids,
+        roles,
+    };
     job.copy_protections().await?;
     if original.kind == SourceKind::Backup {
         job.copy_properties();
@@ -139,22 +150,24 @@ fn is_permanent(schema: &str) -> bool {
     !schema.starts_with(TEMPORARY)
 }
 
-fn single_key(key: &Bytes) -> KeyRange {
+fn single_key_range(key: &Bytes) -> KeyRange {
     KeyRange::new(key.clone(), [&key[..], &[0]].concat())
 }
 
 impl DatabaseCopy<'_> {
     /// Returns the original's permanent tables, in the order of their keys.
     fn tables(&self) -> Vec<Table> {
-        let mut tables = Vec::from_iter(self.old.tables().filter(|table| is_permanent(&table.schema)).cloned());
+        let mut tables =
+            Vec::from_iter(self.source_catalog.tables().filter(|table| is_permanent(&table.schema)).cloned());
         tables.sort_by_key(|table| table.storage_id);
         tables
     }
 
     /// Copies owners, privileges and policies.
     async fn copy_protections(&mut self) -> SqlResult<()> {
-        let SourceDatabase { all, database, kind } = self.original;
-        let (securable, of_database) = (Securable::database(self.new), all.protection(&Securable::database(database)));
+        let SourceDatabase { all, database, kind } = self.source;
+        let (securable, of_database) =
+            (Securable::database(self.new_database), all.protection(&Securable::database(database)));
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
             SourceKind::Backup => Protection::clone(&of_database),
@@ -164,7 +177,7 @@ impl DatabaseCopy<'_> {
             },
         };
         let mut of_objects = Vec::from_iter(all.protections().range((database.id, 0)..=(database.id, u32::MAX)));
-        of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.old.has(id)));
+        of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.source_catalog.has(id)));
         let missing = self.roles.missing(|role| {
             of_database.mentions(role) || of_objects.iter().any(|(_, protection)| protection.mentions(role))
         });
@@ -172,7 +185,7 @@ impl DatabaseCopy<'_> {
         for ((_, oid), protection) in of_objects {
             let after = Some(Arc::new(self.roles.protection(self.ids.protection(Protection::clone(protection)))));
             let change = ProtectionChange { before: None, after };
-            self.pending.changes.protections.insert((self.new.id, self.ids.oid(*oid)), change);
+            self.pending.changes.protections.insert((self.new_database.id, self.ids.oid(*oid)), change);
         }
         self.pending.protect(&securable, self.roles.protection(of_database));
         Ok(())
@@ -180,7 +193,7 @@ impl DatabaseCopy<'_> {
 
     /// Copies the database's locale, comment, connection limit and settings.
     fn copy_properties(&mut self) {
-        let (SourceDatabase { all, database, .. }, new) = (self.original, self.new.id);
+        let (SourceDatabase { all, database, .. }, new) = (self.source, self.new_database.id);
         if let (Some(old), Some(created)) = (all.object(database.id), self.pending.catalog.object(new).cloned()) {
             let statements = old.statements.clone();
             self.pending.put_object(Arc::new(ObjectDescriptor { statements, ..ObjectDescriptor::clone(&created) }));
@@ -201,13 +214,13 @@ impl DatabaseCopy<'_> {
 
     /// Copies the objects and sequences, and adds the tables to the catalog `copy`.
     fn copy_definitions(&mut self) {
-        let new = self.new.id;
+        let new = self.new_database.id;
         if let Some(database) = self.pending.catalog.object(new) {
-            self.copy.put_object(Arc::clone(database));
+            self.new_catalog.put_object(Arc::clone(database));
         }
         let changes = &mut self.pending.changes;
         for object in self
-            .old
+            .source_catalog
             .objects()
             .filter(|candidate| candidate.kind != ObjectKind::Database && is_permanent(&candidate.schema))
         {
@@ -215,25 +228,25 @@ impl DatabaseCopy<'_> {
             let schema = database::stored(new, &object.schema);
             changes.namesakes.insert(object.id);
             changes.put_objects.push(Arc::new(ObjectDescriptor { schema, ..object.clone() }));
-            self.copy.put_object(Arc::new(object));
+            self.new_catalog.put_object(Arc::new(object));
         }
-        for sequence in self.old.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
+        for sequence in self.source_catalog.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
             let sequence = self.ids.sequence(SequenceDescriptor::clone(sequence));
             let schema = database::stored(new, &sequence.schema);
             changes.put_sequences.push(Arc::new(SequenceDescriptor { schema, ..sequence.clone() }));
-            self.copy.put_sequence(Arc::new(sequence));
+            self.new_catalog.put_sequence(Arc::new(sequence));
         }
         // Adding a table to a catalog resolves the functions that its expressions call.
         for table in self.tables() {
-            self.copy.put(Arc::new(self.ids.table(&table)));
+            self.new_catalog.put(Arc::new(self.ids.table(&table)));
         }
-        user_types::learn(&self.copy);
+        user_types::learn(&self.new_catalog);
     }
 
     /// Returns the keys of the system tables under which the original may have records.
     fn system_records(&self) -> BTreeMap<Bytes, SystemRecord> {
         let mut all = BTreeMap::new();
-        for sequence in self.old.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
+        for sequence in self.source_catalog.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
             all.insert(store::sequence_value_key(sequence), SystemRecord::SequenceValue(self.ids.id(sequence.id)));
         }
         for table in self.tables() {
@@ -244,7 +257,7 @@ impl DatabaseCopy<'_> {
                 all.insert(statistics_key(PARTITIONED_ROWS, table.id), SystemRecord::RowCount(id));
             }
         }
-        for object in self.old.of_kind(ObjectKind::Statistics) {
+        for object in self.source_catalog.of_kind(ObjectKind::Statistics) {
             all.insert(statistics_key(OBJECT_STATISTICS, object.id), SystemRecord::Object(self.ids.id(object.id)));
         }
         all
@@ -254,17 +267,17 @@ impl DatabaseCopy<'_> {
     async fn copy_records(&mut self, source: &mut dyn RecordSource) -> SqlResult<()> {
         let (system, mut tables, rehashed) = (self.system_records(), self.tables(), self.rehashed_partitions()?);
         tables.retain(|table| rehashed.iter().flatten().all(|partition| partition.id != table.id));
-        let large_objects = store::rows_of(large_object::storage_id(self.original.database.id));
-        let mut ranges = Vec::from_iter(system.keys().map(single_key));
+        let large_objects = store::rows_of(large_object::storage_id(self.source.database.id));
+        let mut ranges = Vec::from_iter(system.keys().map(single_key_range));
         ranges.extend(tables.iter().map(|table| table.rows()));
         ranges.push(large_objects.clone());
-        let (mut cursor, mut analysed_tables) = (Cursor::new(source.read(ranges)), Vec::new());
+        let (mut cursor, mut analysed_tables) = (RecordCursor::new(source.read(ranges)), Vec::new());
         for (key, record) in system {
-            for (_, stored) in cursor.next_in(&single_key(&key)).await?.unwrap_or_default() {
+            for (_, stored) in cursor.next_in(&single_key_range(&key)).await?.unwrap_or_default() {
                 if let SystemRecord::Summary(id) = record {
                     analysed_tables.push(id);
                 }
-                if let Some((key, value)) = self.convert(record, stored)? {
+                if let Some((key, value)) = self.convert_system_record(record, stored)? {
                     self.txn.put(key, value)?;
                     self.txn.make_room().await?;
                 }
@@ -295,11 +308,11 @@ impl DatabaseCopy<'_> {
 
     /// Returns the key and the value of a system record's copy; `None` for statistics that are void. A copied table's
     /// storage id is its id.
-    fn convert(&self, kind: SystemRecord, stored: Bytes) -> SqlResult<Option<(Bytes, Bytes)>> {
+    fn convert_system_record(&self, kind: SystemRecord, stored: Bytes) -> SqlResult<Option<(Bytes, Bytes)>> {
         let new_oid = |oid| self.ids.oid(oid);
         Ok(match kind {
             SystemRecord::SequenceValue(id) => {
-                self.copy.sequence(id).map(|sequence| (store::sequence_value_key(sequence), stored))
+                self.new_catalog.sequence(id).map(|sequence| (store::sequence_value_key(sequence), stored))
             }
             SystemRecord::RowCount(id) => Some((statistics_key(PARTITIONED_ROWS, id), stored)),
             SystemRecord::Columns(id) => {
@@ -307,14 +320,16 @@ impl DatabaseCopy<'_> {
             }
             SystemRecord::Summary(id) => {
                 let mut summary: Summary = record::record_of(&stored)?;
-                summary.objects.retain(|object| self.old.object(*object).is_some());
+                summary.objects.retain(|object| self.source_catalog.object(*object).is_some());
                 summary.objects.iter_mut().for_each(|object| *object = self.ids.id(*object));
                 Some((statistics_key(SUMMARIES, id), record::versioned(&summary)))
             }
             SystemRecord::Object(id) => {
-                let Some(object) = self.copy.object(id) else { return Ok(None) };
-                let Some(table) = object.tables.iter().find_map(|id| self.copy.by_id(*id)) else { return Ok(None) };
-                let Ok(definition) = Definition::compile(object, table, &self.copy) else { return Ok(None) };
+                let Some(object) = self.new_catalog.object(id) else { return Ok(None) };
+                let Some(table) = object.tables.iter().find_map(|id| self.new_catalog.by_id(*id)) else {
+                    return Ok(None);
+                };
+                let Ok(definition) = Definition::compile(object, table, &self.new_catalog) else { return Ok(None) };
                 let data = definition.renumbered(record::record_of(&stored)?, &new_oid);
                 data.map(|data| (statistics_key(OBJECT_STATISTICS, id), record::versioned(&data)))
             }
@@ -323,26 +338,29 @@ impl DatabaseCopy<'_> {
 
     /// Returns the descriptor that decodes the rows of `old`. It has the copy's types, but still the original's values
     /// for columns that were added later.
-    fn stored(&self, old: &TableDescriptor) -> SqlResult<Table> {
-        self.copy.by_id(self.ids.id(old.id)).cloned().ok_or_else(|| SqlError::internal("a copied table is missing"))
+    fn decoding_descriptor(&self, old: &TableDescriptor) -> SqlResult<Table> {
+        self.new_catalog
+            .by_id(self.ids.id(old.id))
+            .cloned()
+            .ok_or_else(|| SqlError::internal("a copied table is missing"))
     }
 
     /// Adds the copy of the table `old` to the schema change. Returns its descriptor, and how to convert the rows.
     fn add_table(&mut self, old: &TableDescriptor) -> SqlResult<Rewrite> {
-        let stored = self.stored(old)?;
+        let stored = self.decoding_descriptor(old)?;
         let (mut new, mut sources) = (TableDescriptor::clone(&stored), Vec::new());
         for (at, column) in stored.columns.iter().enumerate() {
             let source = self.ids.source(at, old.columns[at].column_type, column.column_type, &self.roles);
-            new.columns[at].missing = missing_value(column, column, &source)?;
+            new.columns[at].missing = convert_missing_value(column, column, &source)?;
             sources.push(source);
         }
-        match (self.original.kind, old.row_id()) {
+        match (self.source.kind, old.row_id()) {
             (SourceKind::Template, _) => _ = self.pending.changes.expected.insert(old.id, old.version),
             // This cluster may yet hand out the hidden row ids that another cluster has used.
             (SourceKind::Backup, Some(at)) => sources[at] = Source::RowId,
             (SourceKind::Backup, None) => {}
         }
-        let schema = database::stored(self.new.id, &new.schema);
+        let schema = database::stored(self.new_database.id, &new.schema);
         self.pending.unpublished.push(new.storage_id);
         self.pending.changes.put.push(Arc::new(TableDescriptor { schema, ..new.clone() }));
         Ok(Rewrite { new, sources, checks: Vec::new() })
@@ -350,14 +368,14 @@ impl DatabaseCopy<'_> {
 
     /// Returns the settings with which the functions of the table `old` run: as its owner, like in REINDEX.
     fn owner_settings(&self, old: &TableDescriptor) -> FormatSettings {
-        let owner = self.original.all.roles().name_of(self.old.protection(&Securable::table(old)).owner);
+        let owner = self.source.all.roles().name_of(self.source_catalog.protection(&Securable::table(old)).owner);
         let user = pg::User { current: owner.into(), session: self.backend.user.as_str().into(), ..Default::default() };
         FormatSettings { user, ..FormatSettings::default() }
     }
 
     /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
-    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut Cursor<'_>) -> SqlResult<Table> {
-        let (stored, rewrite) = (self.stored(old)?, self.add_table(old)?);
+    async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut RecordCursor<'_>) -> SqlResult<Table> {
+        let (stored, rewrite) = (self.decoding_descriptor(old)?, self.add_table(old)?);
         let (new, settings) = (rewrite.new.clone(), self.owner_settings(old));
         let mut copier = RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
@@ -378,7 +396,7 @@ impl DatabaseCopy<'_> {
             metadata.acl.iter_mut().for_each(|acl| self.roles.map_acl(acl));
             value = record::versioned(&metadata);
         }
-        let prefix = table_prefix(SQL_KEYSPACE, large_object::storage_id(self.new.id));
+        let prefix = table_prefix(SQL_KEYSPACE, large_object::storage_id(self.new_database.id));
         self.txn.put([&prefix[..], key.get(prefix.len()..).unwrap_or_default()].concat(), value)?;
         Ok(self.txn.make_room().await?)
     }

@@ -31,15 +31,15 @@ impl RecordSource for Txn {
 }
 
 /// Hands out the result of [`RecordSource::read`] range by range.
-pub(super) struct Cursor<'a> {
+pub(super) struct RecordCursor<'a> {
     pages: BoxStream<'a, SqlResult<Records>>,
     /// The records that were received but not handed out yet.
     page: std::vec::IntoIter<(Bytes, Bytes)>,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> RecordCursor<'a> {
     pub fn new(pages: BoxStream<'a, SqlResult<Records>>) -> Self {
-        Cursor { pages: pages.fuse().boxed(), page: Vec::new().into_iter() }
+        RecordCursor { pages: pages.fuse().boxed(), page: Vec::new().into_iter() }
     }
 
     /// Returns the next records of `range`, or `None` at its end. All earlier ranges must have been read to their ends.
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn pages_are_cut_at_the_ends_of_ranges() {
         let page = |keys: &[&'static str]| Ok(Vec::from_iter(keys.iter().map(|key| (Bytes::from(*key), Bytes::new()))));
-        let mut cursor = Cursor::new(stream::iter([page(&["a"]), page(&[]), page(&["b", "m", "n"])]).boxed());
+        let mut cursor = RecordCursor::new(stream::iter([page(&["a"]), page(&[]), page(&["b", "m", "n"])]).boxed());
         let mut count = |start: &'static str, end: &'static str| {
             let next = cursor.next_in(&KeyRange::new(start, end)).now_or_never().unwrap();
             next.map(|records| records.map_or(0, |records| records.len())).ok()

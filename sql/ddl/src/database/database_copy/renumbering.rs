@@ -23,9 +23,9 @@ use super::roles::RoleMapping;
 use crate::table::rewrite::Source;
 
 /// Maps each object id of the original database to the id of its copy.
-pub(super) struct Renumbering(BTreeMap<u32, u32>);
+pub(super) struct ObjectIdMap(BTreeMap<u32, u32>);
 
-impl Renumbering {
+impl ObjectIdMap {
     pub async fn new(gateway: &Gateway, original: &CatalogSnapshot) -> SqlResult<Self> {
         let tables = original.tables().flat_map(|table| table.member_ids().chain([table.id]));
         let policies = original.tables().flat_map(|table| original.policies_of(table.id)).map(|policy| policy.id);
@@ -33,7 +33,7 @@ impl Renumbering {
         let objects = original.objects().filter(|object| object.kind != ObjectKind::Database).map(|object| object.id);
         let old = BTreeSet::from_iter(tables.chain(policies).chain(sequences).chain(objects));
         let first = if old.is_empty() { 0 } else { gateway.new_ids(old.len() as u32).await? };
-        Ok(Renumbering(old.into_iter().zip(first..).collect()))
+        Ok(ObjectIdMap(old.into_iter().zip(first..).collect()))
     }
 
     pub fn id(&self, id: u32) -> u32 {
@@ -53,11 +53,11 @@ impl Renumbering {
     }
 
     /// Maps an oid in decimal text to the oid of the copied object. Any other text is returned unchanged.
-    fn oid_in(&self, text: &str) -> String {
+    fn map_oid_text(&self, text: &str) -> String {
         text.parse().map_or_else(|_| text.to_owned(), |oid| self.oid(oid).to_string())
     }
 
-    fn column_type(&self, column_type: &mut ColumnType) {
+    fn renumber_column_type(&self, column_type: &mut ColumnType) {
         if let PgType::Other(oid) = &mut column_type.pg_type {
             *oid = self.oid(*oid);
         }
@@ -68,7 +68,7 @@ impl Renumbering {
         self.renumber(object.extension.iter_mut().chain([&mut object.id]));
         object.statements.iter_mut().for_each(|text| *text = pg::aliases::renumber(text, |id| self.id(id)));
         if let (ObjectKind::Note, [class, oid, column, _]) = (object.kind, &mut object.others[..]) {
-            *oid = self.oid_in(oid);
+            *oid = self.map_oid_text(oid);
             object.name = format!("{class}_{oid}_{column}");
         }
         object
@@ -83,11 +83,11 @@ impl Renumbering {
         let mut table = TableDescriptor { id: self.id(old.id), storage_id: self.id(old.id), ..old.clone() };
         for column in &mut table.columns {
             self.renumber(&mut column.sequence);
-            self.column_type(&mut column.column_type);
+            self.renumber_column_type(&mut column.column_type);
         }
         for index in &mut table.expression_indexes {
             index.id = self.id(index.id);
-            index.keys.iter_mut().for_each(|key| self.column_type(&mut key.column_type));
+            index.keys.iter_mut().for_each(|key| self.renumber_column_type(&mut key.column_type));
         }
         self.renumber(table.indexes.iter_mut().map(|index| &mut index.id));
         self.renumber(table.checks.iter_mut().map(|check| &mut check.id));
@@ -132,7 +132,7 @@ impl Renumbering {
             table.annotate(AnnotationKind::Collation, column.id, collation);
         }
         for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster, AnnotationKind::OfType] {
-            table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|oid| self.oid_in(oid)));
+            table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|oid| self.map_oid_text(oid)));
         }
         table
     }

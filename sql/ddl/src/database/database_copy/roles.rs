@@ -16,7 +16,7 @@ use crate::PendingDdl;
 
 /// Maps the oids of the original's roles to those of this cluster's roles.
 pub(super) struct RoleMapping<'a> {
-    original: &'a Roles,
+    source_roles: &'a Roles,
     oids: BTreeMap<u32, u32>,
     /// The names of the roles that were created for the copy.
     pub created: Vec<String>,
@@ -25,7 +25,7 @@ pub(super) struct RoleMapping<'a> {
 impl<'a> RoleMapping<'a> {
     pub fn new(original: &'a Roles, current: &Roles) -> Self {
         let oids = original.iter().filter_map(|role| Some((role.oid, current.named(&role.name)?.oid))).collect();
-        RoleMapping { original, oids, created: Vec::new() }
+        RoleMapping { source_roles: original, oids, created: Vec::new() }
     }
 
     /// Returns the oid that one of the original's roles has in this cluster, if it exists here.
@@ -40,24 +40,24 @@ impl<'a> RoleMapping<'a> {
 
     /// Returns the oids of the original's roles that `is_needed` selects, and that this cluster lacks.
     pub fn missing(&self, is_needed: impl Fn(u32) -> bool) -> Vec<u32> {
-        let all = self.original.all.iter().map(|role| role.oid);
+        let all = self.source_roles.all.iter().map(|role| role.oid);
         all.filter(|oid| self.existing(*oid).is_none() && is_needed(*oid)).collect()
     }
 
     /// Returns the original's roles that have another oid or none in this cluster, each with its name and that oid.
     pub fn changed(&self) -> BTreeMap<u32, (String, Option<u32>)> {
-        let changed = self.original.all.iter().filter(|role| self.existing(role.oid) != Some(role.oid));
+        let changed = self.source_roles.all.iter().filter(|role| self.existing(role.oid) != Some(role.oid));
         changed.map(|role| (role.oid, (role.name.clone(), self.existing(role.oid)))).collect()
     }
 
     /// Creates the original's roles with these oids, as part of the schema change `pending`.
     pub async fn create(&mut self, client: &kv::Client, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
         for original in missing {
-            let (name, mut roles) = (self.original.name_of(original), Roles::clone(pending.catalog.roles()));
+            let (name, mut roles) = (self.source_roles.name_of(original), Roles::clone(pending.catalog.roles()));
             let oid = store::allocate_role_oid(client, roles.last_oid).await?;
             roles.last_oid = oid;
             roles.all.push(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
-            crate::access::role::put(pending, roles);
+            crate::access::role::store_roles(pending, roles);
             self.oids.insert(original, oid);
             self.created.push(name);
         }

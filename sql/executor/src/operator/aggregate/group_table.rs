@@ -6,7 +6,7 @@ use catalog::error::SqlResult;
 use planner::plan::{Aggregate, SortKey};
 use table::spill::{Reservation, Sorter, SpillSpace};
 
-use super::groups::{Groups, InputRow};
+use super::groups::{GroupStates, InputRow};
 use crate::{
     execution::{Execution, NodeRef},
     hash_table::KeyTable,
@@ -15,8 +15,8 @@ use crate::{
 
 pub(super) struct GroupTable {
     keys: Vec<SortKey>,
-    numbers: KeyTable,
-    groups: Groups,
+    group_indexes: KeyTable,
+    groups: GroupStates,
     reservation: Reservation,
     overflow: Option<Sorter>,
     /// The number of groups that have already been returned.
@@ -32,8 +32,8 @@ impl GroupTable {
     pub fn new(keys: Vec<SortKey>, spill: &SpillSpace) -> Self {
         GroupTable {
             keys,
-            numbers: KeyTable::default(),
-            groups: Groups::default(),
+            group_indexes: KeyTable::default(),
+            groups: GroupStates::default(),
             reservation: spill.reservation(),
             overflow: None,
             position: 0,
@@ -50,19 +50,19 @@ impl GroupTable {
         execution.encode_group(&self.keys, &mut self.key)?;
         self.incomparable.check_current(&self.keys, execution)?;
         if let Some(overflow) = &mut self.overflow {
-            if let Some(group) = self.numbers.find(&self.key) {
+            if let Some(group) = self.group_indexes.find(&self.key) {
                 return self.groups.advance(group, node, row, execution);
             }
             self.record.clear();
             row.serialize(node, execution, &mut self.record)?;
             return overflow.push(&self.key, |bytes| bytes.extend_from_slice(&self.record));
         }
-        let (group, is_new) = self.numbers.insert(&self.key);
+        let (group, is_new) = self.group_indexes.insert(&self.key);
         if is_new {
             self.groups.push(node, row, execution)?;
         }
         // Reserve before the aggregates advance, because a user's transition function checks the statement's memory.
-        if !self.reservation.try_resize(self.numbers.bytes() + self.groups.bytes()) {
+        if !self.reservation.try_resize(self.group_indexes.bytes() + self.groups.bytes()) {
             (self.overflow, self.groups.is_full) = (Some(Sorter::new(&execution.state.spill, None)), true);
             execution.record(node.header, |measured| measured.has_spilled = true);
         }
@@ -75,7 +75,7 @@ impl GroupTable {
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
-    ) -> SqlResult<Option<(&mut Groups, usize)>> {
+    ) -> SqlResult<Option<(&mut GroupStates, usize)>> {
         if self.keys.is_empty() && self.groups.count == 0 {
             execution.set_null(&node.input.output);
             self.groups.push(node, row, execution)?;
@@ -101,7 +101,7 @@ impl GroupTable {
         execution: &mut Execution,
     ) -> SqlResult<()> {
         if self.groups.is_full {
-            (self.numbers, self.groups) = Default::default();
+            (self.group_indexes, self.groups) = Default::default();
             self.reservation.try_resize(0);
         }
         self.groups.clear();

@@ -86,11 +86,11 @@ impl InputRow {
 struct AggregateSlot {
     accumulator: Accumulator,
     /// The number of this group's input values that are buffered in the aggregate call's sorter, not accumulated yet.
-    waiting: u64,
+    buffered_inputs: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct GroupStates {
     pub count: usize,
     /// Whether the hash table has run out of memory. The inputs of aggregates with a growing state, such as
     /// `array_agg`, are then buffered in `sorters` instead of being accumulated.
@@ -106,7 +106,7 @@ pub(super) struct Groups {
     incomparable: IncomparableKeys,
 }
 
-impl Groups {
+impl GroupStates {
     pub fn clear(&mut self) {
         self.incomparable = IncomparableKeys::default();
         self.first_rows.clear();
@@ -133,7 +133,7 @@ impl Groups {
             // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
             // one.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
-            self.slots.push(AggregateSlot { accumulator: function.start(), waiting: 0 });
+            self.slots.push(AggregateSlot { accumulator: function.start(), buffered_inputs: 0 });
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl Groups {
                 function.advance(&mut slot.accumulator, values, runtime)?;
                 continue;
             }
-            slot.waiting += 1;
+            slot.buffered_inputs += 1;
             self.key.clear();
             self.key.extend_from_slice(&(group as u32).to_be_bytes());
             function.sort_keys.iter().try_for_each(|(at, order)| order.encode(&values[*at], runtime, &mut self.key))?;
@@ -189,7 +189,7 @@ impl Groups {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {
             let (earlier, later) = self.slots.split_at_mut(group * node.calls.len() + at + 1);
-            let (function, AggregateSlot { accumulator, waiting }) =
+            let (function, AggregateSlot { accumulator, buffered_inputs: waiting }) =
                 (call.function(runtime)?, &mut earlier[group * node.calls.len() + at]);
             function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
             if let Some(Some(sorter)) = self.sorters.get_mut(at) {

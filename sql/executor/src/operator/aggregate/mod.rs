@@ -13,14 +13,14 @@ use planner::plan::{Aggregate, GroupingSets};
 use super::distinct::starts_group;
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 use group_table::GroupTable;
-use groups::{Groups, InputRow};
+use groups::{GroupStates, InputRow};
 
 #[derive(Default)]
 pub(super) struct AggregateState {
     input: Input,
     row: Option<InputRow>,
     /// The current group, when the input is sorted.
-    group: Groups,
+    group: GroupStates,
     key: Vec<u8>,
     last_key: Option<Vec<u8>>,
     /// For sorted input: whether another group follows. Its first row has then already been read, and is parked in
@@ -124,7 +124,7 @@ impl AggregateState {
             };
             groups.swap_first_row(group, row, execution);
             if let Some(sets) = &node.grouping_sets {
-                enter_set(node, sets, *set, execution);
+                prepare_grouping_set(node, sets, *set, execution);
             }
             return groups.finish(group, node, row, execution).map(|()| true);
         }
@@ -154,7 +154,7 @@ impl AggregateState {
 
 /// Prepares an output row of the grouping set `number`: sets the group keys outside that set to NULL, and computes the
 /// results of the `GROUPING(…)` calls.
-fn enter_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
+fn prepare_grouping_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
     let set = &sets.sets[number];
     for key in node.keys.iter().filter(|key| set.iter().all(|at| node.keys[*at].column != key.column)) {
         execution.set(key.column, Value::Null);

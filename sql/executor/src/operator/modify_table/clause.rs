@@ -20,7 +20,7 @@ const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
 
 /// A row that the statement has written to a table or view, for clauses such as RETURNING to read.
 #[derive(Clone, Copy)]
-pub(super) enum Row<'a> {
+pub(super) enum WrittenRow<'a> {
     /// A row of a table, in that table's column order.
     Stored(&'a ResultTable, &'a [Datum]),
     /// Like `Stored`, for the existing version of the row that is being updated or deleted.
@@ -38,12 +38,12 @@ fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<It
 }
 
 /// Returns a row's values in the column order of the statement's target table. A partition may have another order.
-pub(super) fn named_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
+pub(super) fn target_table_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
     values_at(table.table(), row, table.positions.iter().copied())
 }
 
 /// Replaces the visible columns of a row.
-pub(super) fn put_visible(table: &TableDescriptor, values: Vec<Value>, row: &mut [Datum]) -> SqlResult<()> {
+pub(super) fn set_visible_columns(table: &TableDescriptor, values: Vec<Value>, row: &mut [Datum]) -> SqlResult<()> {
     for ((at, column), value) in table.visible().zip(values) {
         row[at] = values::datum(value, column.column_type)?;
     }
@@ -106,9 +106,9 @@ impl<'a> ModifyTableCall<'a, '_> {
             };
             let Some(new) = &mut new else { continue };
             let before = (is_routed && some[0].is_inherited()).then(|| new.to_vec());
-            put_visible(table.table(), values, new)?;
+            set_visible_columns(table.table(), values, new)?;
             if before.is_some_and(|before| before != **new) && !table.target.is_within_bound(new, runtime)? {
-                return Err(moved_by_trigger(&some[0], table.table()));
+                return Err(moved_by_trigger_error(&some[0], table.table()));
             }
         }
         Ok(true)
@@ -129,7 +129,12 @@ impl<'a> ModifyTableCall<'a, '_> {
         for triggers in relation.operations.iter().filter(|triggers| triggers.operation == whole) {
             for (side, row) in rows.into_iter().enumerate().filter(|(side, _)| triggers.transition_tables[*side]) {
                 let Some(row) = row else { continue };
-                self.execution.trigger_queue().capture(relation.oid, whole, side, &named_values(table, row)?)?;
+                self.execution.trigger_queue().capture_transition_row(
+                    relation.oid,
+                    whole,
+                    side,
+                    &target_table_values(table, row)?,
+                )?;
             }
         }
         let triggers = &table.triggers(operation).after;
@@ -172,23 +177,27 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Loads a written row into `registers` (value slots), so that a clause such as RETURNING can read its columns.
-    pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: Row<'_>, xmax: bool) -> SqlResult<()> {
+    pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: WrittenRow<'_>, xmax: bool) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
-                (RowColumn::Column(at), Row::View(values)) => values[at].clone(),
-                (_, Row::View(_)) => Value::Null,
-                (RowColumn::Column(at), Row::Stored(table, row) | Row::Old(table, row)) => {
+                (RowColumn::Column(at), WrittenRow::View(values)) => values[at].clone(),
+                (_, WrittenRow::View(_)) => Value::Null,
+                (RowColumn::Column(at), WrittenRow::Stored(table, row) | WrittenRow::Old(table, row)) => {
                     let at = table.positions[at];
                     values::value(&row[at], table.table().columns[at].column_type)?
                 }
-                (RowColumn::TableOid, Row::Stored(table, _) | Row::Old(table, _)) => Value::Oid(table.oid),
-                (RowColumn::Ctid, Row::Stored(table, row)) => {
+                (RowColumn::TableOid, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) => {
+                    Value::Oid(table.oid)
+                }
+                (RowColumn::Ctid, WrittenRow::Stored(table, row)) => {
                     ctid(table, row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?
                 }
-                (RowColumn::Ctid, Row::Old(table, row)) => ctid(table, row, self.old_value())?,
-                (RowColumn::Xmin, Row::Stored(table, _)) => self.new_xmin(table).value(),
-                (RowColumn::Xmin, Row::Old(..)) => Xmin::of_row(self.old_value())?.value(),
-                (RowColumn::Xmax, Row::Stored(table, _) | Row::Old(table, _)) if xmax => self.new_xmin(table).value(),
+                (RowColumn::Ctid, WrittenRow::Old(table, row)) => ctid(table, row, self.old_value())?,
+                (RowColumn::Xmin, WrittenRow::Stored(table, _)) => self.new_xmin(table).value(),
+                (RowColumn::Xmin, WrittenRow::Old(..)) => Xmin::of_row(self.old_value())?.value(),
+                (RowColumn::Xmax, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) if xmax => {
+                    self.new_xmin(table).value()
+                }
                 (RowColumn::Xmax, _) => Value::Oid(0),
             };
             self.execution.set(*register, value);
@@ -210,7 +219,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Returns the name of the first condition that `row` does not satisfy.
-    fn failed_condition(&mut self, check: &'a RowConditions, row: Row<'_>) -> SqlResult<Option<&'a str>> {
+    fn failed_condition(&mut self, check: &'a RowConditions, row: WrittenRow<'_>) -> SqlResult<Option<&'a str>> {
         self.assign_row(&check.row, row, false)?;
         for (name, condition) in &check.conditions {
             if !self.execution.passes(std::slice::from_ref(condition))? {
@@ -226,13 +235,15 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(());
         };
         let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
-        let failed =
-            self.failed_condition(check, if is_old { Row::Old(table, row) } else { Row::Stored(table, row) })?;
+        let failed = self.failed_condition(
+            check,
+            if is_old { WrittenRow::Old(table, row) } else { WrittenRow::Stored(table, row) },
+        )?;
         failed.map_or(Ok(()), |message| Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)))
     }
 
     /// Runs the last steps for a written row: checks WITH CHECK OPTION, which fails with 44000, and computes RETURNING.
-    pub(super) fn finish_row(&mut self, row: Row<'_>, operation: Operation) -> SqlResult<()> {
+    pub(super) fn finish_row(&mut self, row: WrittenRow<'_>, operation: Operation) -> SqlResult<()> {
         if let Some(check) = self.node.view_checks.as_ref().filter(|_| operation != Operation::Delete)
             && let Some(view) = self.failed_condition(check, row)?
         {
@@ -250,10 +261,10 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns the "Failing row contains" detail of an error. It lists the columns of the statement's target relation,
     /// even if the row is in a partition or child table.
-    fn failing_row(&self, row: Row<'_>) -> SqlResult<String> {
+    fn failing_row(&self, row: WrittenRow<'_>) -> SqlResult<String> {
         let values = match row {
-            Row::View(values) => values,
-            Row::Stored(table, row) | Row::Old(table, row) => {
+            WrittenRow::View(values) => values,
+            WrittenRow::Stored(table, row) | WrittenRow::Old(table, row) => {
                 let named_table = self.node.relation.table.as_ref().unwrap_or(table.table());
                 let mut as_named = vec![Datum::Null; named_table.columns.len()];
                 named_table
@@ -296,11 +307,11 @@ impl<'a> ModifyTableCall<'a, '_> {
             self.session.constraints.replica,
             self.execution.runtime,
         )?;
-        was_handled.map_or(Ok(false), |row| self.finish_row(Row::View(&row), triggers.operation).map(|()| true))
+        was_handled.map_or(Ok(false), |row| self.finish_row(WrittenRow::View(&row), triggers.operation).map(|()| true))
     }
 }
 
-fn moved_by_trigger(trigger: &Trigger, TableDescriptor { schema, name, .. }: &TableDescriptor) -> SqlError {
+fn moved_by_trigger_error(trigger: &Trigger, TableDescriptor { schema, name, .. }: &TableDescriptor) -> SqlError {
     let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
         "Before executing trigger \"{}\", the row was to be in partition \"{schema}.{name}\".",

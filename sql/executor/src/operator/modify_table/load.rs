@@ -16,13 +16,13 @@ const LOAD_ROWS: usize = 8192;
 const LOAD_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
-pub(super) struct Load {
+pub(super) struct BulkLoad {
     rows: Vec<Vec<Datum>>,
     bytes: usize,
     writer: Option<Box<BulkWriter>>,
 }
 
-impl Load {
+impl BulkLoad {
     pub fn has_begun(&self) -> bool {
         self.writer.is_some()
     }
@@ -30,7 +30,7 @@ impl Load {
 
 /// Returns whether an INSERT is eligible for a bulk load. Its source must not be a short VALUES list, and nothing (such
 /// as RETURNING or a trigger) may read the new rows before the statement ends.
-pub(super) fn is_possible(node: &ModifyTable) -> bool {
+pub(super) fn can_bulk_load(node: &ModifyTable) -> bool {
     let source = if let NodeKind::Project(project) = &*node.input.kind { &project.input } else { &node.input };
     is_plain_insert(node)
         && !matches!(&*source.kind, NodeKind::Values(values) if values.rows.len() < LOAD_ROWS)
@@ -44,7 +44,7 @@ pub(super) fn is_possible(node: &ModifyTable) -> bool {
 }
 
 impl ModifyTableCall<'_, '_> {
-    pub(super) fn load(&mut self, table: &ResultTable, row: Vec<Datum>) -> SqlResult<()> {
+    pub(super) fn bulk_load_row(&mut self, table: &ResultTable, row: Vec<Datum>) -> SqlResult<()> {
         let Some(load) = &mut self.state.load else { return Ok(()) };
         load.bytes += row_bytes(&row);
         load.rows.push(row);
@@ -65,7 +65,7 @@ impl ModifyTableCall<'_, '_> {
     /// up bulk loading for the rest of the statement.
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
-        let (table, runtime) = (self.table(self.node.relation.oid)?, self.execution.runtime);
+        let (table, runtime) = (self.result_table(self.node.relation.oid)?, self.execution.runtime);
         let Some(writer) = &mut load.writer else {
             return load.rows.iter().try_for_each(|row| self.insert(&table, row, &[]));
         };

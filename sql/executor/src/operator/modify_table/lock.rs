@@ -25,7 +25,7 @@ pub(super) struct RowLocks {
     /// The lock state of each read-ahead row that a batched request has covered.
     pub ahead: VecDeque<LockState>,
     /// The maximum number of rows in the next batched lock request: twice the number in the previous batch.
-    window: Option<usize>,
+    batch_size: Option<usize>,
     /// The transaction of the last batched lock request, with its number of write buffer flushes ([`Txn::spill_count`])
     /// at that time. A later flush makes the request's results stale.
     last_request: Option<(Txn, u64)>,
@@ -52,7 +52,7 @@ impl RowLocks {
         self.last_request = Some((txn.clone(), txn.spill_count()));
     }
 
-    fn has_spilled_since(&self) -> bool {
+    fn has_spilled_since_request(&self) -> bool {
         self.last_request.as_ref().is_some_and(|(txn, spills)| txn.spill_count() != *spills)
     }
 }
@@ -88,12 +88,12 @@ impl ModifyTableCall<'_, '_> {
     /// locks.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
-        if self.state.locks.has_spilled_since() {
+        if self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
         if self.state.locks.ahead.is_empty() && self.may_read_ahead() {
             self.state.rows.fill(&node.input, self.execution, BATCH_ROWS);
-            if self.state.rows.len() > usize::from(self.state.unfinished.is_empty()) {
+            if self.state.rows.len() > usize::from(self.state.unfinished_updates.is_empty()) {
                 self.verify_keys(false)?;
                 match &node.old_row {
                     OldRow::Stored { row, value, .. } => self.lock_batch(row, *value)?,
@@ -112,7 +112,7 @@ impl ModifyTableCall<'_, '_> {
     fn may_read_ahead(&self) -> bool {
         let (node, effects) = (self.node, self.node.effects);
         let has_use = match node.old_row {
-            OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store(self.session.reader.main()),
+            OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store_request(self.session.reader.main()),
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
         };
         let interleaves = || {
@@ -126,25 +126,26 @@ impl ModifyTableCall<'_, '_> {
 
     /// Returns whether a request to the stores is needed to find out if this statement has already changed a row. It is
     /// needed if the statement can reach a row twice, and the transaction has flushed writes from its local buffer.
-    fn needs_store(&self, txn: &Txn) -> bool {
+    fn needs_store_request(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
     }
 
     fn needs_lock(&self, table: &ResultTable) -> bool {
         let (reader, storage_id) = (&self.session.reader, table.table().storage_id);
-        !(self.state.is_optimistic || reader.is_unpublished(storage_id)) || self.needs_store(reader.txn(storage_id))
+        !(self.state.is_optimistic || reader.is_unpublished(storage_id))
+            || self.needs_store_request(reader.txn(storage_id))
     }
 
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let (reader, input) = (&self.session.reader, &self.node.input);
-        let mut count = self.state.rows.len().min(self.state.locks.window.unwrap_or(BATCH_ROWS));
+        let mut count = self.state.rows.len().min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
         let (mut requests, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
         for at in 0..count {
             let column = |column| self.state.rows.value(input, at, column);
             let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
-            let table = self.table(oid)?;
+            let table = self.result_table(oid)?;
             let txn = reader.txn(table.table().storage_id);
             // Ignore errors here. They are raised when the row itself is processed.
             if self.needs_lock(&table)
@@ -161,7 +162,7 @@ impl ModifyTableCall<'_, '_> {
         count = places.get(rows.len()).map_or(count, |blocked| blocked + 1);
         let locks = &mut self.state.locks;
         locks.note_request(txn);
-        locks.window = Some(2 * count);
+        locks.batch_size = Some(2 * count);
         locks.ahead.resize_with(count, LockState::default);
         for ((at, (_, mode)), row) in places.into_iter().zip(requests).zip(rows) {
             locks.ahead[at] = LockState::Granted(mode, row);
@@ -192,7 +193,8 @@ impl ModifyTableCall<'_, '_> {
             }
             Some(WriteCommand::Update(assignments)) if table.assigns_key && is_pure => {
                 self.state.rows.peek(&node.input, at, self.execution);
-                let change = self.assign(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
+                let change =
+                    self.evaluate_set_list(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
             // The new values cannot be computed in advance here. To choose the lock mode, assume that a key column
@@ -248,7 +250,7 @@ impl ModifyTableCall<'_, '_> {
         if !self.needs_lock(table) {
             return Ok(of_own(own_change.unwrap_or_default()));
         }
-        let is_known = own_change.is_some() || !self.state.locks.has_spilled_since();
+        let is_known = own_change.is_some() || !self.state.locks.has_spilled_since_request();
         let (held_mode, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
             LockState::Current(held_mode) if held_mode >= mode && is_known => {
                 self.state.locks.current = LockState::Current(held_mode);
@@ -298,7 +300,7 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn request_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
-        if self.state.locks.has_spilled_since() {
+        if self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
         self.state.locks.note_request(txn);
@@ -308,8 +310,8 @@ impl ModifyTableCall<'_, '_> {
 
     /// Records a row that was locked for a write but then left unchanged. Its lock is later downgraded, so that another
     /// transaction's ON CONFLICT DO NOTHING need not wait for it.
-    pub(super) fn leave_unwritten(&mut self, key: Bytes) {
-        self.state.unverified.0 += 1;
+    pub(super) fn record_unwritten(&mut self, key: Bytes) {
+        self.state.unverified_size.0 += 1;
         if !self.execution.state.writes.commit_follows {
             self.state.locks.unwritten.push(key);
         }

@@ -55,10 +55,10 @@ pub(super) struct ModifyTableState {
     conflicts: ConflictCache,
     /// The stored value of the row that ON CONFLICT has found last.
     conflicting_value: bytes::Bytes,
-    unfinished: row::UnfinishedUpdates,
-    load: Option<Box<load::Load>>,
+    unfinished_updates: row::UnfinishedUpdates,
+    load: Option<Box<load::BulkLoad>>,
     /// The number of rows and the approximate bytes written since the unique keys were last verified.
-    unverified: (usize, usize),
+    unverified_size: (usize, usize),
 }
 
 /// A ModifyTable node with its state and execution context, borrowed for one call.
@@ -75,10 +75,10 @@ impl Operator for ModifyTableState {
     fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
         self.rows.rescan(Demand::All);
-        self.is_only_write = writes(execution.plan).count() == 1;
+        self.is_only_write = modify_nodes(execution.plan).count() == 1;
         self.is_optimistic = execution.state.writes.is_repeatable
             && match node.kind {
-                WriteKind::Insert => writes(execution.plan).all(is_plain_insert),
+                WriteKind::Insert => modify_nodes(execution.plan).all(is_plain_insert),
                 WriteKind::Merge => false,
                 _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
                     false
@@ -91,7 +91,7 @@ impl Operator for ModifyTableState {
                 WriteKind::Update if assigns_key(&node)? => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
-        self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);
+        self.load = (is_root && self.is_only_write && load::can_bulk_load(&node)).then(Box::default);
         let session = execution.write_session()?;
         check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
         if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
@@ -118,7 +118,7 @@ impl Operator for ModifyTableState {
 }
 
 /// The writing nodes of a statement.
-fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
+fn modify_nodes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     let roots = plan.ctes.iter().map(|cte| &cte.root).chain([&plan.root]);
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
 }
@@ -126,7 +126,7 @@ fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
 /// Makes the checks of publications for a plan that does not run, as in EXPLAIN. Fails as
 /// [`CatalogSnapshot::check_replica_identity`] does.
 pub fn check_replica_identities(plan: &Plan, catalog: &CatalogSnapshot) -> SqlResult<()> {
-    writes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
+    modify_nodes(plan).try_for_each(|node| check_published_tables(node, plan, catalog))
 }
 
 /// Checks the replica identity of the tables that a statement may change: its target, and those of the target's
@@ -186,11 +186,11 @@ impl ModifyTableCall<'_, '_> {
             if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
                 self.execution.check_immediate_exclusions()?;
             }
-            let is_full = self.execution.state.writes.pending.values().any(|(_, keys)| keys.is_full());
+            let is_full = self.execution.state.writes.unchecked_keys.values().any(|(_, keys)| keys.is_full());
             if is_full {
                 self.finish_updates()?;
             }
-            if is_full || self.state.unverified.0 >= BATCH_ROWS || self.state.unverified.1 >= BATCH_BYTES {
+            if is_full || self.state.unverified_size.0 >= BATCH_ROWS || self.state.unverified_size.1 >= BATCH_BYTES {
                 self.verify_keys(self.state.is_optimistic)?;
             }
             if is_written && self.node.returning.is_some() {
@@ -207,8 +207,8 @@ impl ModifyTableCall<'_, '_> {
         let is_carried = writes.may_carry_keys
             && self.state.is_only_write
             && is_plain_insert(self.node)
-            && !writes.pending.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
-        let is_opaque = writes.pending.values().any(|(target, _)| target.table.has_opaque_unique_keys());
+            && !writes.unchecked_keys.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
+        let is_opaque = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
         if is_opaque || !(self.state.is_optimistic || is_carried) {
             self.verify_keys(false)?;
         }
@@ -229,7 +229,7 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
-        self.state.unverified = (0, 0);
+        self.state.unverified_size = (0, 0);
         self.release_unwritten()?;
         self.execution.verify_keys(at_commit)
     }
@@ -280,7 +280,7 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Returns the table with this OID, prepared for writing. A partition or inheritance child is locked on first use.
-    fn table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
+    fn result_table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
         if let Some((table, _)) = self.state.tables.get(&oid) {
             return Ok(Arc::clone(table));
         }
@@ -309,7 +309,7 @@ impl ModifyTableCall<'_, '_> {
 
     /// Counts a written row in the table's statistics, and in the batch of pending uniqueness checks. If a function can
     /// see the writes, the checks for the first `UNBATCHED_ROWS` rows run immediately.
-    fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
+    fn count_written_row(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
             *match operation {
                 Operation::Insert => inserted,
@@ -317,8 +317,8 @@ impl ModifyTableCall<'_, '_> {
                 Operation::Delete | Operation::Truncate => deleted,
             } += 1;
         }
-        self.state.unverified.0 += 1;
-        self.state.unverified.1 += bytes;
+        self.state.unverified_size.0 += 1;
+        self.state.unverified_size.1 += bytes;
         if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
             self.verify_keys(false)?;
         }

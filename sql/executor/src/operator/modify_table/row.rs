@@ -29,7 +29,7 @@ use table::{
 
 use super::{
     ModifyTableCall,
-    clause::{Row, named_values, put_visible},
+    clause::{WrittenRow, set_visible_columns, target_table_values},
     lock::mode_by_columns,
 };
 use crate::operator::row_buffer::{recheck, row_address};
@@ -54,7 +54,7 @@ impl UnfinishedUpdates {
 }
 
 /// The outcome of an attempt to update or delete a row.
-pub(super) enum Outcome {
+pub(super) enum ModifyOutcome {
     Written,
     /// A BEFORE trigger skipped the row.
     Skipped,
@@ -86,7 +86,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some((table, row)) = self.prepare_insert(values, RowCheck::Inserted)? else { return Ok(false) };
         match &self.node.on_conflict {
             Some(clause) => self.upsert(&table, row, clause),
-            None if self.state.load.is_some() => self.load(&table, row).map(|()| true),
+            None if self.state.load.is_some() => self.bulk_load_row(&table, row).map(|()| true),
             None => self.insert(&table, &row, &[]).map(|()| true),
         }
     }
@@ -101,31 +101,33 @@ impl<'a> ModifyTableCall<'a, '_> {
                 None | Some(WriteAction { command: WriteCommand::Nothing, .. }) => return Ok(false),
                 Some(action) => &action.command,
             };
-            let table = self.table(oid)?;
+            let table = self.result_table(oid)?;
             let old = self.stored_row(&table, &key, value)?;
             self.note_unlocked(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
-                let change = self.assign(&table, key.clone(), old, assignments)?;
+                let change = self.evaluate_set_list(&table, key.clone(), old, assignments)?;
                 self.update(&table, change)?
             } else {
                 self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
                 self.delete(&table, &key, &old, false)?
             };
             let unwritten = match outcome {
-                Outcome::Written => return Ok(true),
-                Outcome::Skipped => key,
-                Outcome::Stale(RowVersion::SelfModified(change)) => return self.self_modified(change).map(|()| false),
-                Outcome::Stale(RowVersion::Updated(key, value)) => {
+                ModifyOutcome::Written => return Ok(true),
+                ModifyOutcome::Skipped => key,
+                ModifyOutcome::Stale(RowVersion::SelfModified(change)) => {
+                    return self.handle_self_modified(change).map(|()| false);
+                }
+                ModifyOutcome::Stale(RowVersion::Updated(key, value)) => {
                     self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
                     if recheck(&node.recheck, &node.input, self.execution)? {
                         continue;
                     }
                     key
                 }
-                Outcome::Stale(_) => break,
+                ModifyOutcome::Stale(_) => break,
             };
-            self.leave_unwritten(unwritten);
+            self.record_unwritten(unwritten);
             return Ok(false);
         }
         self.write_unmatched()
@@ -133,7 +135,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Handles a row that this statement reaches after it was already modified. If the statement itself modified it,
     /// UPDATE and DELETE skip the row and MERGE fails with 21000. If a function or trigger did, fails with 27000.
-    pub(super) fn self_modified(&self, change: OwnChange) -> SqlResult<()> {
+    pub(super) fn handle_self_modified(&self, change: OwnChange) -> SqlResult<()> {
         let verb = match (change, self.node.kind) {
             (OwnChange::ThisStatement, WriteKind::Merge) => {
                 return Err(SqlError::new(
@@ -170,7 +172,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Evaluates the SET list for the row `old`.
-    pub(super) fn assign(
+    pub(super) fn evaluate_set_list(
         &mut self,
         table: &ResultTable,
         old_key: Bytes,
@@ -191,9 +193,9 @@ impl<'a> ModifyTableCall<'a, '_> {
             true => self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?,
             false => (self.node.relation.oid, values),
         };
-        let table = self.table(oid)?;
+        let table = self.result_table(oid)?;
         let mut row = vec![Datum::Null; table.table().columns.len()];
-        put_visible(table.table(), values, &mut row)?;
+        set_visible_columns(table.table(), values, &mut row)?;
         Ok((table, row))
     }
 
@@ -201,7 +203,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.node.relation.table.as_ref().is_some_and(|named_table| named_table.family.partitioned_by.is_some())
     }
 
-    pub(super) fn generate(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
+    pub(super) fn compute_generated(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
         for (at, expression) in &table.generated {
             row[*at] = expression.eval(row, self.execution.runtime)?;
         }
@@ -219,7 +221,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         if !self.fire_before(&table, Operation::Insert, None, Some(&mut row))? {
             return Ok(None);
         }
-        self.generate(&table, &mut row)?;
+        self.compute_generated(&table, &mut row)?;
         if let Some(at) = table.table().row_id() {
             row[at] = Datum::Int8(self.execution.backend.next_row_id()?);
         }
@@ -248,7 +250,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         RowWriter {
             target: &table.target,
             txn: reader.txn(storage_id),
-            pending: &mut self.execution.state.writes.pending.entry(storage_id).or_insert_with(new).1,
+            pending: &mut self.execution.state.writes.unchecked_keys.entry(storage_id).or_insert_with(new).1,
             evaluator: self.execution.runtime,
             plant: self.session.constraints.plant,
         }
@@ -257,63 +259,68 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Inserts a row that has passed its checks. The keys in `reserved` are already locked and known to be unused.
     pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
         self.writer(table).insert(row, reserved)?;
-        self.count(table, Operation::Insert, row_bytes(row))?;
+        self.count_written_row(table, Operation::Insert, row_bytes(row))?;
         self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;
         if self.node.effects.is_observed {
             self.check_recorded_exclusions(table)?;
         }
-        self.finish_row(Row::Stored(table, row), Operation::Insert)
+        self.finish_row(WrittenRow::Stored(table, row), Operation::Insert)
     }
 
     /// Locks and deletes a row. With `moves`, the delete is the first half of a cross-partition update.
-    fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<Outcome> {
+    fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<ModifyOutcome> {
         if !table.triggers(Operation::Delete).before.is_empty() {
-            if let Some(stale) = self.stale(table, key, RowLockMode::KeyWrite)? {
+            if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
                 return Ok(stale);
             }
             if !self.fire_before(table, Operation::Delete, Some(row), None)? {
-                return Ok(Outcome::Skipped);
+                return Ok(ModifyOutcome::Skipped);
             }
         }
-        if let Some(stale) = self.stale(table, key, RowLockMode::KeyWrite)? {
+        if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
             return Ok(stale);
         }
         self.finish_updates()?;
         self.check_recorded_exclusions(table)?;
         self.writer(table).delete(key, row, moves)?;
-        self.count(table, Operation::Delete, row_bytes(row))?;
+        self.count_written_row(table, Operation::Delete, row_bytes(row))?;
         self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
         if !moves {
-            self.finish_row(Row::Old(table, row), Operation::Delete)?;
+            self.finish_row(WrittenRow::Old(table, row), Operation::Delete)?;
         }
-        Ok(Outcome::Written)
+        Ok(ModifyOutcome::Written)
     }
 
-    /// Locks the current row. Returns `Outcome::Stale` if the row has changed since it was read, and otherwise `None`.
-    fn stale(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Outcome>> {
+    /// Locks the current row. Returns `ModifyOutcome::Stale` if the row has changed since it was read, and otherwise `None`.
+    fn lock_and_check_stale(
+        &mut self,
+        table: &ResultTable,
+        key: &Bytes,
+        mode: RowLockMode,
+    ) -> SqlResult<Option<ModifyOutcome>> {
         Ok(Some(self.lock(table, key, mode)?)
             .filter(|version| !matches!(version, RowVersion::Unchanged))
-            .map(Outcome::Stale))
+            .map(ModifyOutcome::Stale))
     }
 
-    pub(super) fn update(&mut self, table: &Arc<ResultTable>, mut change: Change) -> SqlResult<Outcome> {
+    pub(super) fn update(&mut self, table: &Arc<ResultTable>, mut change: Change) -> SqlResult<ModifyOutcome> {
         let has_triggers = !table.triggers(Operation::Update).before.is_empty();
         if has_triggers {
-            if let Some(stale) = self.stale(table, &change.old_key, mode_by_columns(table))? {
+            if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, mode_by_columns(table))? {
                 return Ok(stale);
             }
             if !self.fire_before(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
-                return Ok(Outcome::Skipped);
+                return Ok(ModifyOutcome::Skipped);
             }
         }
-        self.generate(table, &mut change.row)?;
+        self.compute_generated(table, &mut change.row)?;
         if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
             return self.move_row(table, &change);
         }
         self.check_policy(RowCheck::Updated, table, &change.row)?;
         self.check_row(table, &change.row)?;
         let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
-        if let Some(stale) = self.stale(
+        if let Some(stale) = self.lock_and_check_stale(
             table,
             &change.old_key,
             if changes_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite },
@@ -327,28 +334,30 @@ impl<'a> ModifyTableCall<'a, '_> {
             && self.state.is_only_write
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
-        if !may_wait || (self.state.unfinished.is_empty() && !new.takes_keys()) {
+        if !may_wait || (self.state.unfinished_updates.is_empty() && !new.takes_keys()) {
             record_updates(self.finish_update(table, &change, new)?.as_slice())?;
             if self.node.effects.is_observed {
                 self.check_recorded_exclusions(table)?;
             }
-            return self.finish_row(Row::Stored(table, &change.row), Operation::Update).map(|()| Outcome::Written);
+            return self
+                .finish_row(WrittenRow::Stored(table, &change.row), Operation::Update)
+                .map(|()| ModifyOutcome::Written);
         }
-        let finished = self.finish_row(Row::Stored(table, &change.row), Operation::Update);
-        self.state.unfinished.rows.push((Arc::clone(table), change, new));
-        self.state.unfinished.bytes += 3 * bytes;
+        let finished = self.finish_row(WrittenRow::Stored(table, &change.row), Operation::Update);
+        self.state.unfinished_updates.rows.push((Arc::clone(table), change, new));
+        self.state.unfinished_updates.bytes += 3 * bytes;
         finished?;
-        if self.state.unfinished.bytes > MAX_UNFINISHED_BYTES {
+        if self.state.unfinished_updates.bytes > MAX_UNFINISHED_BYTES {
             self.run_postponed_work()?;
         }
-        Ok(Outcome::Written)
+        Ok(ModifyOutcome::Written)
     }
 
     /// Checks the rows of a published table whose order of changes is fixed, before another row or a function frees an
     /// excluded range. A subscriber would stop at a conflict that only a later change removes.
     fn check_recorded_exclusions(&mut self, table: &ResultTable) -> SqlResult<()> {
         let is_due = table.table().has_exclusion()
-            && self.state.unfinished.is_empty()
+            && self.state.unfinished_updates.is_empty()
             && table.target.is_recorded(self.session.reader.txn(table.table().storage_id));
         if is_due { self.execution.check_immediate_exclusions() } else { Ok(()) }
     }
@@ -361,17 +370,17 @@ impl<'a> ModifyTableCall<'a, '_> {
         new: NewVersion,
     ) -> SqlResult<Option<(&'a Txn, RowUpdate)>> {
         let (session, update) = (self.session, self.writer(table).finish_update(new, &change.row)?);
-        self.count(table, Operation::Update, row_bytes(&change.row))?;
+        self.count_written_row(table, Operation::Update, row_bytes(&change.row))?;
         self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)?;
         Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
     }
 
     /// Completes the updates in [`UnfinishedUpdates`] by writing their new unique keys.
     pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
-        if self.state.unfinished.is_empty() {
+        if self.state.unfinished_updates.is_empty() {
             return Ok(());
         }
-        let rows = std::mem::take(&mut self.state.unfinished).rows;
+        let rows = std::mem::take(&mut self.state.unfinished_updates).rows;
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
         let (mut rows, mut published) = (Vec::from_iter(rows.into_iter().map(Some)), Vec::new());
         for (table, change, new) in order.into_iter().filter_map(|at| rows[at].take()) {
@@ -382,7 +391,7 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of
     /// both (PostgreSQL manual, 39.1).
-    fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<Outcome> {
+    fn move_row(&mut self, table: &ResultTable, change: &Change) -> SqlResult<ModifyOutcome> {
         if self.node.on_conflict.is_some() {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
                 .with_detail("The result tuple would appear in a different partition than the original tuple."));
@@ -391,19 +400,21 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Err(outside(table.table(), &change.row));
         }
         let deleted = self.delete(table, &change.old_key, &change.old, true)?;
-        if !matches!(deleted, Outcome::Written) {
+        if !matches!(deleted, ModifyOutcome::Written) {
             return Ok(deleted);
         }
-        let Some((new_table, row)) = self.prepare_insert(named_values(table, &change.row)?, RowCheck::Updated)? else {
-            return self.queue_constraints(table, RowChange::Delete(&change.old)).map(|()| Outcome::Skipped);
+        let Some((new_table, row)) =
+            self.prepare_insert(target_table_values(table, &change.row)?, RowCheck::Updated)?
+        else {
+            return self.queue_constraints(table, RowChange::Delete(&change.old)).map(|()| ModifyOutcome::Skipped);
         };
         self.writer(&new_table).insert(&row, &[])?;
-        self.count(&new_table, Operation::Insert, row_bytes(&row))?;
+        self.count_written_row(&new_table, Operation::Insert, row_bytes(&row))?;
         self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], true)?;
         let mut as_old = change.row.clone();
         table.positions.iter().zip(&new_table.positions).for_each(|(old, new)| as_old[*old] = row[*new].clone());
         let target = self.node.relation.table.as_ref().map_or(table.table().id, |target| target.id);
         self.queue_constraints(table, RowChange::Move(&change.old, &as_old, target))?;
-        self.finish_row(Row::Stored(&new_table, &row), Operation::Update).map(|()| Outcome::Written)
+        self.finish_row(WrittenRow::Stored(&new_table, &row), Operation::Update).map(|()| ModifyOutcome::Written)
     }
 }

@@ -18,13 +18,13 @@ use table::write::{
 
 use super::{
     ModifyTableCall,
-    clause::Row,
+    clause::WrittenRow,
     lock::{LockState, mode_by_columns},
-    row::Outcome,
+    row::ModifyOutcome,
 };
 
 impl<'a> ModifyTableCall<'a, '_> {
-    fn search(&self, table: &ResultTable) -> ConflictSearch<'a> {
+    fn conflict_search(&self, table: &ResultTable) -> ConflictSearch<'a> {
         let updates = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
         ConflictSearch {
             txn: self.session.reader.txn(table.table().storage_id),
@@ -44,9 +44,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         if rows.iter().any(|(table, _)| !table.arbiters.exclusions().is_empty()) {
             return Ok(());
         }
-        let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
+        let Some(search) = rows.first().map(|(table, _)| self.conflict_search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
-        let alike = rows.iter().filter(|(table, _)| is_alike(self.search(table)));
+        let alike = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
         let targets = Vec::from_iter(alike.map(|(table, keys)| (&*table.target, keys.clone())));
         self.state.conflicts = self.execution.wait(search.prefetch(&targets))?;
         self.state.locks.note_request(search.txn);
@@ -60,7 +60,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.state.rows.peek(&self.node.input, at, self.execution);
         let values = self.eval_all(values)?;
         let (table, mut row) = self.route(values)?;
-        self.generate(&table, &mut row)?;
+        self.compute_generated(&table, &mut row)?;
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         Ok((table, keys))
     }
@@ -73,9 +73,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
         self.run_postponed_work()?;
-        let txn = self.search(table).txn;
+        let txn = self.conflict_search(table).txn;
         let place = txn.lock_place();
-        let is_written = !self.is_excluded(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
+        let is_written =
+            !self.has_exclusion_conflict(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
         if !is_written {
             self.execution.backend.wait(txn.restore_locks(place))?;
         }
@@ -83,7 +84,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Returns whether a new row conflicts with an existing one under an exclusion constraint that is an arbiter.
-    fn is_excluded(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<bool> {
+    fn has_exclusion_conflict(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<bool> {
         let (target, evaluator) = (&*table.target, self.execution.runtime);
         for index in target.indexes.iter().filter(|index| table.arbiters.exclusions().contains(&index.descriptor.id)) {
             let search = ExclusionSearch { target, index, evaluator };
@@ -116,18 +117,18 @@ impl<'a> ModifyTableCall<'a, '_> {
             ));
         }
         self.state.locks.current = LockState::Current(mode_by_columns(table));
-        self.assign_row(existing, Row::Old(table, &old), true)?;
-        self.assign_row(excluded, Row::Stored(table, &row), false)?;
+        self.assign_row(existing, WrittenRow::Old(table, &old), true)?;
+        self.assign_row(excluded, WrittenRow::Stored(table, &row), false)?;
         if self.execution.passes(condition.as_slice())? {
             self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
-            let change = self.assign(table, key.clone(), old, assignments)?;
+            let change = self.evaluate_set_list(table, key.clone(), old, assignments)?;
             match self.update(table, change)? {
-                Outcome::Written => return Ok(true),
-                Outcome::Stale(RowVersion::SelfModified(change)) => self.self_modified(change)?,
+                ModifyOutcome::Written => return Ok(true),
+                ModifyOutcome::Stale(RowVersion::SelfModified(change)) => self.handle_self_modified(change)?,
                 _ => {}
             }
         }
-        self.leave_unwritten(key);
+        self.record_unwritten(key);
         Ok(false)
     }
 
@@ -138,7 +139,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         table: &ResultTable,
         keys: &[Bytes],
     ) -> SqlResult<Option<(ConflictingRow, Vec<Datum>)>> {
-        let (search, target) = (self.search(table), &*table.target);
+        let (search, target) = (self.conflict_search(table), &*table.target);
         for _ in 0..MAX_ROUNDS {
             let found = match search.find_cached(target, keys, &self.state.conflicts)? {
                 Some(found) => found,

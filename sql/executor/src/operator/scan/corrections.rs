@@ -18,7 +18,7 @@ use crate::execution::Execution;
 #[derive(Clone)]
 pub(super) struct OrderedRow {
     /// The row's key in the scanned index.
-    place: Bytes,
+    index_key: Bytes,
     pub key: Bytes,
     pub value: Bytes,
 }
@@ -28,12 +28,12 @@ pub(super) struct CorrectionMerge {
     target: Arc<Target>,
     /// The old row versions to merge into the scan, sorted by index key. The snapshot must see them, but a storage read
     /// misses them, for example because this transaction has reused their keys.
-    extra: Vec<OrderedRow>,
+    old_versions: Vec<OrderedRow>,
     /// The key ranges that the scan has not finished, in scan order. Each has the rows of `extra` that fall into it and
     /// have not been moved to `ready` yet.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
     /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
-    ready: VecDeque<OrderedRow>,
+    merged_rows: VecDeque<OrderedRow>,
 }
 
 impl CorrectionMerge {
@@ -50,16 +50,16 @@ impl CorrectionMerge {
         let (target, mut extra) = (Target::of(&node.table), Vec::new());
         for row in &corrections.extra {
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
-            let place = place_of(node, &target, &row.key, &row.value, execution)?;
-            extra.extend(place.map(|place| OrderedRow { place, key, value: row.value.clone() }));
+            let place = index_key_of(node, &target, &row.key, &row.value, execution)?;
+            extra.extend(place.map(|place| OrderedRow { index_key: place, key, value: row.value.clone() }));
         }
-        extra.sort_by(|a, b| a.place.cmp(&b.place));
+        extra.sort_by(|a, b| a.index_key.cmp(&b.index_key));
         Ok(Some(Box::new(CorrectionMerge {
             corrections,
             target,
-            extra,
+            old_versions: extra,
             spans: VecDeque::new(),
-            ready: VecDeque::new(),
+            merged_rows: VecDeque::new(),
         })))
     }
 
@@ -79,12 +79,12 @@ impl CorrectionMerge {
             ranges.reverse();
         }
         let with_rows = |range: KeyRange| {
-            let rest = &self.extra[self.extra.partition_point(|row| row.place < range.start)..];
-            let rows = rest[..rest.partition_point(|row| range.contains(&row.place))].iter().cloned();
+            let rest = &self.old_versions[self.old_versions.partition_point(|row| row.index_key < range.start)..];
+            let rows = rest[..rest.partition_point(|row| range.contains(&row.index_key))].iter().cloned();
             (range, if is_backward(node) { rows.rev().collect() } else { rows.collect() })
         };
         self.spans = ranges.into_iter().map(with_rows).collect();
-        self.ready.clear();
+        self.merged_rows.clear();
         Ok(())
     }
 
@@ -94,31 +94,31 @@ impl CorrectionMerge {
             return Ok(());
         }
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        let place = place_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
+        let place = index_key_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
         while let Some((range, rows)) = self.spans.front_mut() {
             if range.contains(&place) {
-                let count = rows.partition_point(|row| (row.place <= place) != is_backward(node));
-                self.ready.extend(rows.drain(..count));
+                let count = rows.partition_point(|row| (row.index_key <= place) != is_backward(node));
+                self.merged_rows.extend(rows.drain(..count));
                 break;
             }
-            self.ready.append(rows);
+            self.merged_rows.append(rows);
             self.spans.pop_front();
         }
-        self.ready.push_back(OrderedRow { place, key, value });
+        self.merged_rows.push_back(OrderedRow { index_key: place, key, value });
         Ok(())
     }
 
     /// Queues the remaining rows of `extra` for output, once the index cursor has ended. Returns whether any rows are
     /// left to output.
     pub(super) fn finish(&mut self) -> bool {
-        self.ready.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
-        !self.ready.is_empty()
+        self.merged_rows.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
+        !self.merged_rows.is_empty()
     }
 
     /// Returns the next row of the merged output. Returns `None` if the index cursor must advance first, because the
     /// cursor's next row may sort earlier.
     pub(super) fn pop(&mut self) -> Option<OrderedRow> {
-        self.ready.pop_front()
+        self.merged_rows.pop_front()
     }
 }
 
@@ -127,7 +127,7 @@ fn is_backward(node: &Scan) -> bool {
 }
 
 /// Returns a row's key in the scanned index; `None` if the index is partial and does not contain the row.
-fn place_of(
+fn index_key_of(
     node: &Scan,
     target: &Target,
     key: &Bytes,

@@ -28,14 +28,14 @@ const CURSOR_KEYS: usize = 1024;
 /// A callback that receives a row key, and returns whether it wants more.
 type KeySink<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
 
-pub(super) struct RowKeys {
+pub(super) struct SortedRowKeys {
     sorter: Sorter,
     last: Bytes,
     batch_rows: usize,
     has_ended: bool,
 }
 
-impl RowKeys {
+impl SortedRowKeys {
     /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch.
     pub(super) fn collect(
         node: NodeRef<Scan>,
@@ -46,8 +46,8 @@ impl RowKeys {
         let mut counted = Vec::new();
         count_scans(&node, &spans, &mut counted, execution);
         let mut sorter = Sorter::new(&execution.state.spill, None);
-        visit(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
-        Ok(RowKeys { sorter, last: Bytes::new(), batch_rows, has_ended: false })
+        visit_row_keys(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
+        Ok(SortedRowKeys { sorter, last: Bytes::new(), batch_rows, has_ended: false })
     }
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
@@ -87,21 +87,26 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
 
 /// Passes to `sink` the key of every row in `spans`, in any order, possibly with duplicates and extra keys. Returns
 /// `false` if `sink` asked to stop.
-fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink: KeySink<'_>) -> SqlResult<bool> {
+fn visit_row_keys(
+    node: NodeRef<Scan>,
+    spans: &KeySpans,
+    execution: &mut Execution,
+    sink: KeySink<'_>,
+) -> SqlResult<bool> {
     match spans {
-        KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
+        KeySpans::Index(None, Spans::Keys(keys)) => try_all(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
         KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
         KeySpans::AtLeast(count, part) => visit_repeated(node, *count, part, execution, sink),
-        KeySpans::Or(parts) => all(parts, |part| visit(node, part, execution, sink)),
+        KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
-            Some(keys) => all(keys, |key| sink(&key)),
-            None => all(parts.first(), |part| visit(node, part, execution, sink)),
+            Some(keys) => try_all(keys, |key| sink(&key)),
+            None => try_all(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
         },
     }
 }
 
-fn all<T>(items: impl IntoIterator<Item = T>, test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
+fn try_all<T>(items: impl IntoIterator<Item = T>, test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
     items.into_iter().map(test).find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
 }
 
@@ -114,7 +119,7 @@ fn visit_repeated(
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
     let mut sorter = Sorter::new(&execution.state.spill, None);
-    visit(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
+    visit_row_keys(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
     let (mut last, mut seen) = (Vec::new(), 0);
     while let Some((key, _)) = sorter.read()? {
         execution.tick()?;
@@ -173,7 +178,7 @@ fn visit_locators(
     for locator in locators {
         let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
         unknown.extend(keys.is_empty().then_some(*locator));
-        if !all(keys, |key| sink(&key))? {
+        if !try_all(keys, |key| sink(&key))? {
             return Ok(false);
         }
     }
@@ -215,7 +220,7 @@ fn intersect(
 ) -> SqlResult<Option<BTreeSet<Vec<u8>>>> {
     let mut read = |part: &KeySpans, mut limit: usize, among: Option<&BTreeSet<Vec<u8>>>| -> SqlResult<_> {
         let mut keys = BTreeSet::new();
-        let has_ended = visit(node, part, execution, &mut |key| {
+        let has_ended = visit_row_keys(node, part, execution, &mut |key| {
             if among.is_none_or(|among| among.contains(key)) {
                 keys.insert(key.to_vec());
             }

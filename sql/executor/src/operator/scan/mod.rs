@@ -24,7 +24,10 @@ use table::{
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
 };
 
-use self::{corrections::CorrectionMerge, key_set::RowKeys, nearest::NearestRows, output::Output, sample::Sampler};
+use self::{
+    corrections::CorrectionMerge, key_set::SortedRowKeys, nearest::VectorSearch, output::ScanProjection,
+    sample::Sampler,
+};
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
 /// The maximum number of future rescans that `prefetch` queues. It exceeds a lookup join's batch size, so it only
@@ -40,7 +43,7 @@ const SMALL_BATCH_SCANS: usize = 16;
 /// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
     /// The serialized values of the outer row's columns, which identify the rescan when it starts.
-    outer: SmallVec<[u8; 24]>,
+    outer_values: SmallVec<[u8; 24]>,
     /// The error from evaluating the rescan's index bounds, if any. It is raised only if the rescan takes place.
     error: Option<Box<SqlError>>,
 }
@@ -48,22 +51,22 @@ struct PrefetchHint {
 #[derive(Default)]
 pub(super) struct ScanState {
     cursor: IndexCursor,
-    announcements: VecDeque<PrefetchHint>,
+    prefetch_hints: VecDeque<PrefetchHint>,
     /// The cursors of the future rescans that `prefetch` has queued, one for each entry of `announcements`.
-    queue: VecDeque<IndexCursor>,
+    prefetched_cursors: VecDeque<IndexCursor>,
     /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
     /// new batch, and first clears the queue.
     is_queue_used: bool,
-    outer: Vec<u8>,
+    outer_values: Vec<u8>,
     /// For a scan that combines several indexes (a bitmap scan): the collected row keys that have not been fetched yet.
-    row_keys: Option<Box<RowKeys>>,
+    row_keys: Option<Box<SortedRowKeys>>,
     /// For a scan of a vector index: the search that supplies the keys for `cursor`.
-    nearest: Option<Box<NearestRows>>,
+    nearest: Option<Box<VectorSearch>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
     sampler: Option<Sampler>,
-    output: Option<Output>,
+    output: Option<ScanProjection>,
     corrections: Option<Box<CorrectionMerge>>,
     row_bytes: usize,
     /// The number of small requests so far, if the scan depends on outer rows.
@@ -78,7 +81,7 @@ impl Operator for ScanState {
         if self.output.is_none() && !matches!(node.access, Access::Nearest(_)) {
             self.corrections = CorrectionMerge::new(&node, execution)?;
         }
-        self.output.get_or_insert_with(|| Output::new(&node, self.corrections.is_some())).restart();
+        self.output.get_or_insert_with(|| ScanProjection::new(&node, self.corrections.is_some())).restart();
         if let Some(merge) = &mut self.corrections {
             merge.rescan(&node, execution)?;
         }
@@ -89,7 +92,9 @@ impl Operator for ScanState {
         self.cursor = match &node.access {
             Access::Index(scan) => {
                 count_scan(&node, scan.bounds.index.as_deref(), scan.bounds.is_unbounded(), execution);
-                let cursor = self.announced(node, execution).unwrap_or_else(|| open(scan, rows, execution))?;
+                let cursor = self
+                    .take_prefetched_cursor(node, execution)
+                    .unwrap_or_else(|| open_cursor(scan, rows, execution))?;
                 let locked = match cursor.single_key().filter(|_| scan.bounds.index.is_none()) {
                     Some(key) if self.corrections.is_none() => read_with_lock(node, key, execution)?,
                     _ => None,
@@ -98,7 +103,7 @@ impl Operator for ScanState {
             }
             Access::Nearest(scan) => {
                 count_scan(&node, Some(&*scan.index), false, execution);
-                self.nearest = Some(Box::new(NearestRows::new(&node, scan, demand, rows, execution)?));
+                self.nearest = Some(Box::new(VectorSearch::new(&node, scan, demand, rows, execution)?));
                 IndexCursor::default()
             }
             Access::KeySet(set) => {
@@ -106,7 +111,7 @@ impl Operator for ScanState {
                     node.proves_last_condition(execution).map_err(|error| execution.whole_error(error))?;
                 match set.resolve(&node.table, execution).map_err(|error| execution.whole_error(error))? {
                     Some(spans) => {
-                        self.row_keys = Some(Box::new(RowKeys::collect(node, spans, rows, execution)?));
+                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, rows, execution)?));
                         IndexCursor::default()
                     }
                     None => {
@@ -134,15 +139,15 @@ impl Operator for ScanState {
                         execution.set(scan.distance.column, nearest.distance_of(key));
                     }
                     if let Some(output) = &mut self.output
-                        && output.offer(&node, key, value, self.skips_last_condition, execution)?
+                        && output.decode_and_filter(&node, key, value, self.skips_last_condition, execution)?
                     {
                         return Ok(true);
                     }
                     execution.record(node.header, |measured| measured.removed_rows += 1);
                 }
-                Step::Pending => self.fill(node, execution)?,
+                Step::Pending => self.fetch_batch(node, execution)?,
                 Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) => {
-                    let needs_rows = !self.output.as_ref().is_some_and(Output::reads_only_key);
+                    let needs_rows = !self.output.as_ref().is_some_and(ScanProjection::reads_only_key);
                     let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
                         return Ok(false);
                     };
@@ -163,18 +168,18 @@ impl Operator for ScanState {
         if scan.bounds.is_unbounded() || node.header.outer_columns.is_empty() {
             return;
         }
-        if std::mem::take(&mut self.is_queue_used) || self.queue.len() == MAX_ANNOUNCEMENTS {
-            self.announcements.clear();
-            self.queue.clear();
+        if std::mem::take(&mut self.is_queue_used) || self.prefetched_cursors.len() == MAX_ANNOUNCEMENTS {
+            self.prefetch_hints.clear();
+            self.prefetched_cursors.clear();
         }
-        let (cursor, error) = match open(scan, first_batch_rows(&node, demand), execution) {
+        let (cursor, error) = match open_cursor(scan, first_batch_rows(&node, demand), execution) {
             Ok(cursor) => (cursor, None),
             Err(error) => (IndexCursor::default(), Some(Box::new(error))),
         };
-        self.outer.clear();
-        execution.serialize(&node.header.outer_columns, &mut self.outer);
-        self.announcements.push_back(PrefetchHint { outer: SmallVec::from_slice(&self.outer), error });
-        self.queue.push_back(cursor);
+        self.outer_values.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer_values);
+        self.prefetch_hints.push_back(PrefetchHint { outer_values: SmallVec::from_slice(&self.outer_values), error });
+        self.prefetched_cursors.push_back(cursor);
     }
 }
 
@@ -186,7 +191,7 @@ impl ScanState {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
         while let Some(row) = merge.pop() {
             if self.sampler.is_none_or(|sampler| sampler.is_sampled(&row.key))
-                && output.offer(node, &row.key, &row.value, false, execution)?
+                && output.decode_and_filter(node, &row.key, &row.value, false, execution)?
             {
                 return Ok(true);
             }
@@ -196,43 +201,45 @@ impl ScanState {
 
     /// Returns the cursor that `prefetch` queued for the rescan that is now starting; `None` if it queued none. Cursors
     /// queued before that one are dropped, because the join has skipped those rescans.
-    fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
-        self.announcements.front()?;
+    fn take_prefetched_cursor(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
+        self.prefetch_hints.front()?;
         self.is_queue_used = true;
-        self.outer.clear();
-        execution.serialize(&node.header.outer_columns, &mut self.outer);
-        for _ in 0..self.announcements.iter().position(|announcement| *announcement.outer == *self.outer)? {
-            self.announcements.pop_front();
-            self.queue.pop_front();
+        self.outer_values.clear();
+        execution.serialize(&node.header.outer_columns, &mut self.outer_values);
+        for _ in
+            0..self.prefetch_hints.iter().position(|announcement| *announcement.outer_values == *self.outer_values)?
+        {
+            self.prefetch_hints.pop_front();
+            self.prefetched_cursors.pop_front();
         }
-        let (announcement, cursor) = self.announcements.pop_front().zip(self.queue.pop_front())?;
+        let (announcement, cursor) = self.prefetch_hints.pop_front().zip(self.prefetched_cursors.pop_front())?;
         Some(announcement.error.map_or(Ok(cursor), |error| Err(*error)))
     }
 
     #[inline(never)]
-    fn fill(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
-        let is_index_only = self.output.as_ref().is_some_and(Output::is_index_only);
+    fn fetch_batch(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
+        let is_index_only = self.output.as_ref().is_some_and(ScanProjection::is_index_only);
         let (rows_of, reverse) = match &node.access {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
             Access::KeySet(_) | Access::Nearest(_) => (None, false),
         };
         let mut txn = txn_of(node, execution);
-        if !node.header.outer_columns.is_empty() && self.queue.len() < SMALL_BATCH_SCANS {
+        if !node.header.outer_columns.is_empty() && self.prefetched_cursors.len() < SMALL_BATCH_SCANS {
             self.small_requests = self.small_requests.saturating_add(1);
             if self.small_requests > LEADER_REQUESTS && !execution.state.reader.is_unpublished(node.table.storage_id) {
                 txn = std::borrow::Cow::Owned(txn.repeating());
             }
         }
         let read = IndexRead { txn: &txn, rows_of, reverse };
-        if self.queue.is_empty() {
+        if self.prefetched_cursors.is_empty() {
             if read.fill_from_cache(&mut self.cursor) {
                 return Ok(());
             }
             return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.row_bytes));
         }
-        self.queue.push_front(std::mem::take(&mut self.cursor));
-        let result = execution.wait(read.fill(self.queue.make_contiguous(), &mut self.row_bytes));
-        self.cursor = self.queue.pop_front().unwrap_or_default();
+        self.prefetched_cursors.push_front(std::mem::take(&mut self.cursor));
+        let result = execution.wait(read.fill(self.prefetched_cursors.make_contiguous(), &mut self.row_bytes));
+        self.cursor = self.prefetched_cursors.pop_front().unwrap_or_default();
         result
     }
 }
@@ -263,7 +270,7 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
     Ok(Some(IndexCursor::of_row(key.clone(), value)))
 }
 
-fn open(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
+fn open_cursor(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
     let mut spans = scan.spans(execution).map_err(|error| execution.whole_error(error))?;
     match &mut spans {
         _ if !scan.is_backward => {}

@@ -51,7 +51,7 @@ impl Distance {
     const NULL: Distance = Distance(u64::MAX);
     const SIGN: u64 = 1 << 63;
 
-    fn of(number: f64) -> Self {
+    fn from_f64(number: f64) -> Self {
         match number.to_bits() {
             _ if number.is_nan() => Distance::NAN,
             bits if number.is_sign_negative() => Distance(!bits),
@@ -83,12 +83,12 @@ enum Phase {
     Ended,
 }
 
-pub(super) struct NearestRows {
+pub(super) struct VectorSearch {
     /// The query in its binary format; `None` for NULL.
     query: Option<Bytes>,
     phase: Phase,
     /// The keys of the rows that the searches have returned.
-    returned: HashSet<Bytes>,
+    returned_keys: HashSet<Bytes>,
     /// The rows of the current cursor that it has not returned yet.
     batch: VecDeque<(Distance, Bytes)>,
     /// The number of rows in the first fetch of a cursor.
@@ -97,7 +97,7 @@ pub(super) struct NearestRows {
     corrections: RowCorrections,
 }
 
-impl NearestRows {
+impl VectorSearch {
     /// Starts a scan. `batch_rows` is the size of its first row fetch.
     pub(super) fn new(
         node: &Scan,
@@ -123,7 +123,14 @@ impl NearestRows {
         });
         let batch_rows =
             if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
-        Ok(NearestRows { query, phase, returned: HashSet::new(), batch: VecDeque::new(), batch_rows, corrections })
+        Ok(VectorSearch {
+            query,
+            phase,
+            returned_keys: HashSet::new(),
+            batch: VecDeque::new(),
+            batch_rows,
+            corrections,
+        })
     }
 
     /// Returns the distance of the row that the current cursor has returned under `key`.
@@ -145,7 +152,7 @@ impl NearestRows {
         while self.batch.is_empty() {
             match &mut self.phase {
                 &mut Phase::Search { count, breadth } => self.search(node, scan, count, breadth, execution)?,
-                Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort(node, scan, execution)?)),
+                Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort_remaining_rows(node, scan, execution)?)),
                 Phase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
                     let most = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
@@ -177,9 +184,9 @@ impl NearestRows {
 
     /// Returns the distance of an index entry, and the key of its row. Fails with 22000 if the query has other
     /// dimensions.
-    fn measure(&self, scan: &NearestScan, key: &[u8], value: &[u8]) -> SqlResult<(Distance, Bytes)> {
+    fn entry_distance(&self, scan: &NearestScan, key: &[u8], value: &[u8]) -> SqlResult<(Distance, Bytes)> {
         let distance = match (vector_in(value), &self.query) {
-            (Some(vector), Some(query)) => Distance::of(scan.definition.distance(vector, query)?),
+            (Some(vector), Some(query)) => Distance::from_f64(scan.definition.distance(vector, query)?),
             _ => Distance::NULL,
         };
         Ok((distance, scan.index.row_key(key, value)?))
@@ -204,7 +211,7 @@ impl NearestRows {
         let (txn, mut found) = (txn_of(node, execution), Vec::new());
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
         for regions in regions.chunks(PARALLEL_REGIONS) {
-            let scans = regions.iter().map(|region| entries(&txn, region.part.clone()).nearest(search.clone()));
+            let scans = regions.iter().map(|region| scan_entries(&txn, region.part.clone()).nearest(search.clone()));
             let searches = scans.map(|entries| self.nearest_of(scan, entries, count));
             found.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
             keep_nearest(&mut found, count);
@@ -220,7 +227,7 @@ impl NearestRows {
         } else if within == count {
             self.phase = Phase::Search { count: count * GROWTH, breadth };
         }
-        self.batch.extend(found.into_iter().filter(|(_, key)| self.returned.insert(key.clone())));
+        self.batch.extend(found.into_iter().filter(|(_, key)| self.returned_keys.insert(key.clone())));
         Ok(())
     }
 
@@ -234,7 +241,9 @@ impl NearestRows {
         let mut found = Vec::new();
         while let Some(page) = entries.next_page().await? {
             for (key, value) in &page.rows {
-                found.extend(Some(self.measure(scan, key, value)?).filter(|(distance, _)| *distance < Distance::NAN));
+                found.extend(
+                    Some(self.entry_distance(scan, key, value)?).filter(|(distance, _)| *distance < Distance::NAN),
+                );
             }
             keep_nearest(&mut found, count);
         }
@@ -242,7 +251,12 @@ impl NearestRows {
     }
 
     /// Sorts the rows that no search has returned. A corrected row has its stored value as the record's payload.
-    fn sort(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &mut Execution) -> SqlResult<Sorter> {
+    fn sort_remaining_rows(
+        &self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        execution: &mut Execution,
+    ) -> SqlResult<Sorter> {
         let mut sorter = Sorter::new(&execution.state.spill, None);
         let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
             sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
@@ -251,14 +265,14 @@ impl NearestRows {
             let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
                 let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
-                push(self.measure(scan, &entry.key, &entry.value)?.0, &key, &row.value)?;
+                push(self.entry_distance(scan, &entry.key, &entry.value)?.0, &key, &row.value)?;
             }
         }
-        let mut all = entries(&txn_of(node, execution), scan.index.form().range());
+        let mut all = scan_entries(&txn_of(node, execution), scan.index.form().range());
         while let Some(page) = execution.wait(all.next_page())? {
             for (key, value) in &page.rows {
-                let (distance, key) = self.measure(scan, key, value)?;
-                if !self.returned.contains(&key)
+                let (distance, key) = self.entry_distance(scan, key, value)?;
+                if !self.returned_keys.contains(&key)
                     && !self.corrections.hides(&key)
                     && is_within_bounds(scan, distance, execution)?
                 {
@@ -272,7 +286,7 @@ impl NearestRows {
 }
 
 /// Starts a scan of the index entries in `range`.
-fn entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
+fn scan_entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
     txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() })
 }
 

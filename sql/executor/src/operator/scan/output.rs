@@ -16,16 +16,16 @@ use crate::{execution::Execution, hash_table::KeySet};
 /// is prime so that periodic data does not always yield the same labels.
 const LONG_SCAN_ROWS: u64 = 61;
 
-pub(super) struct Output {
+pub(super) struct ScanProjection {
     /// Decodes the columns that are loaded before the filter is tested.
-    early: RowDecoder,
+    early_decoder: RowDecoder,
     /// Decodes the columns that the filter does not read. It runs only for rows that pass the filter.
-    late: Option<Box<RowDecoder>>,
+    late_decoder: Option<Box<RowDecoder>>,
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
-    entry: Option<(KeyDecoder, BytesMut)>,
+    index_entry: Option<(KeyDecoder, BytesMut)>,
     has_system_columns: bool,
-    locators: Option<Box<CtidState>>,
-    rows: u64,
+    ctid_state: Option<Box<CtidState>>,
+    row_count: u64,
 }
 
 /// The state for computing the `ctid` of each scanned row, which is derived from the row's key and value.
@@ -49,7 +49,7 @@ fn covering_index(node: &Scan) -> Option<&IndexCodec> {
     scan.bounds.index.as_deref().filter(|_| scan.is_index_only)
 }
 
-impl Output {
+impl ScanProjection {
     /// Creates the decoder of a scan. `needs_rows` forces it to decode full rows even if the plan is index-only.
     pub(super) fn new(node: &Scan, needs_rows: bool) -> Self {
         let index = covering_index(node).filter(|_| !needs_rows);
@@ -62,29 +62,36 @@ impl Output {
             None => (RowDecoder::new(&node.table, stored_columns(node)), None),
         };
         let has_system_columns = stored_columns(node).count() < node.columns.len();
-        Output { early, late: None, entry, has_system_columns, locators: None, rows: 0 }
+        ScanProjection {
+            early_decoder: early,
+            late_decoder: None,
+            index_entry: entry,
+            has_system_columns,
+            ctid_state: None,
+            row_count: 0,
+        }
     }
 
     /// Returns whether the input is index entries rather than rows.
     pub(super) fn is_index_only(&self) -> bool {
-        self.entry.is_some()
+        self.index_entry.is_some()
     }
 
     /// Returns whether a row's key has everything that the scan outputs or tests.
     pub(super) fn reads_only_key(&self) -> bool {
         !self.has_system_columns
-            && self.late.as_deref().into_iter().chain([&self.early]).all(RowDecoder::reads_only_key)
+            && self.late_decoder.as_deref().into_iter().chain([&self.early_decoder]).all(RowDecoder::reads_only_key)
     }
 
     /// Resets the state for a new run of the scan.
     pub(super) fn restart(&mut self) {
-        self.locators.iter_mut().for_each(|locators| locators.returned_ctids = None);
+        self.ctid_state.iter_mut().for_each(|locators| locators.returned_ctids = None);
     }
 
     /// Decodes a row into the registers (value slots), and returns whether it passes the filter. Fails with 54000 if
     /// its `ctid` collides with that of an earlier row.
     #[inline]
-    pub(super) fn offer(
+    pub(super) fn decode_and_filter(
         &mut self,
         node: &Scan,
         key: &[u8],
@@ -92,11 +99,11 @@ impl Output {
         skips_last_condition: bool,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
-        self.rows += 1;
-        if self.rows.is_multiple_of(LONG_SCAN_ROWS) && self.entry.is_none() {
-            self.adapt(node, value)?;
+        self.row_count += 1;
+        if self.row_count.is_multiple_of(LONG_SCAN_ROWS) && self.index_entry.is_none() {
+            self.update_decoders(node, value)?;
         }
-        let (key, value) = match &mut self.entry {
+        let (key, value) = match &mut self.index_entry {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
                 decoder.decode(key, &mut execution.state.registers)?;
                 row_key.clear();
@@ -105,17 +112,17 @@ impl Output {
             }
             _ => (key, value),
         };
-        self.early.decode(key, value, &mut execution.state.registers)?;
+        self.early_decoder.decode(key, value, &mut execution.state.registers)?;
         if self.has_system_columns {
-            assign_system_columns(node, key, value, &mut self.locators, &mut execution.state.registers)?;
+            assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
         if !execution.passes(&node.filter[..node.filter.len() - usize::from(skips_last_condition)])? {
             return Ok(false);
         }
-        if let Some(late) = &self.late {
+        if let Some(late) = &self.late_decoder {
             late.decode(key, value, &mut execution.state.registers)?;
         }
-        if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
+        if let Some(locators) = self.ctid_state.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
             execution.state.locator_keys().insert(locators.current, key)?;
             let assigned = locators.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             if !assigned.insert(&locators.current.to_bytes())? {
@@ -126,17 +133,17 @@ impl Output {
     }
 
     #[cold]
-    fn adapt(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
-        if self.rows == LONG_SCAN_ROWS && !node.filter.is_empty() {
+    fn update_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
+        if self.row_count == LONG_SCAN_ROWS && !node.filter.is_empty() {
             let (early, late): (Vec<_>, Vec<_>) =
                 stored_columns(node).partition(|(_, register)| filter_reads(node, *register));
-            self.early = RowDecoder::new(&node.table, early);
-            self.late = Some(Box::new(RowDecoder::new(&node.table, late)));
+            self.early_decoder = RowDecoder::new(&node.table, early);
+            self.late_decoder = Some(Box::new(RowDecoder::new(&node.table, late)));
         }
-        self.late
+        self.late_decoder
             .as_deref_mut()
             .into_iter()
-            .chain([&mut self.early])
+            .chain([&mut self.early_decoder])
             .try_for_each(|decoder| decoder.learn_labels(value))
     }
 }

@@ -77,9 +77,9 @@ impl Operator for WindowState {
 struct CallState {
     accumulator: Option<Accumulator>,
     /// The rows that `accumulator` contains.
-    contents: Range<usize>,
+    accumulated_rows: Range<usize>,
     /// The previous row's frame and aggregate result. The result is reused if the next frame is the same.
-    last: Option<(FrameRows, Value)>,
+    previous_result: Option<(FrameRows, Value)>,
     input: AggregateInput,
     /// For `ntile`: the number of buckets, and the position of the first row whose argument was not NULL. The argument
     /// is not evaluated again in this partition.
@@ -110,7 +110,7 @@ impl CallState {
             }
             WindowFunction::NthValue(value, number) => {
                 let Some(number) = count(number)? else { return Ok(Value::Null) };
-                let skipped = positive(number, "nth_value", "22016")? - 1;
+                let skipped = require_positive(number, "nth_value", "22016")? - 1;
                 frame.select(Some(skipped), rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
             }
             WindowFunction::LastValue(value) => {
@@ -127,7 +127,7 @@ impl CallState {
         if self.buckets.is_none()
             && let Some(buckets) = rows.eval(argument, current)?.as_i64()
         {
-            self.buckets = Some((positive(buckets, "ntile", "22014")?, current));
+            self.buckets = Some((require_positive(buckets, "ntile", "22014")?, current));
         }
         let Some((buckets, first)) = self.buckets else { return Ok(Value::Null) };
         let (row, size, larger) = (current - first, rows.count()? / buckets, rows.count()? % buckets);
@@ -142,13 +142,14 @@ impl CallState {
         frame: FrameRows,
         rows: &mut PartitionReader,
     ) -> SqlResult<Value> {
-        if let Some((_, value)) = self.last.as_ref().filter(|(last, _)| *last == frame) {
+        if let Some((_, value)) = self.previous_result.as_ref().filter(|(last, _)| *last == frame) {
             return Ok(value.clone());
         }
         let ([first, rest @ ..], runtime) = (frame.clone(), rows.execution.runtime);
-        let overlaps = first.start == self.contents.start || (is_moving && self.contents.contains(&first.start));
-        let mut accumulator = self.accumulator.take().filter(|_| overlaps && self.contents.end <= first.end);
-        for row in self.contents.start..first.start {
+        let overlaps =
+            first.start == self.accumulated_rows.start || (is_moving && self.accumulated_rows.contains(&first.start));
+        let mut accumulator = self.accumulator.take().filter(|_| overlaps && self.accumulated_rows.end <= first.end);
+        for row in self.accumulated_rows.start..first.start {
             let Some(state) = &mut accumulator else { break };
             if let Some(values) = rows.aggregate_input(function, row, &mut self.input)?
                 && !state.retreat(values, runtime)?
@@ -156,7 +157,7 @@ impl CallState {
                 accumulator = None;
             }
         }
-        let missing = if accumulator.is_some() { self.contents.end..first.end } else { first.clone() };
+        let missing = if accumulator.is_some() { self.accumulated_rows.end..first.end } else { first.clone() };
         let mut accumulator = accumulator.unwrap_or_else(|| function.start());
         for row in missing.chain(rest.iter().cloned().flatten()) {
             if let Some(values) = rows.aggregate_input(function, row, &mut self.input)? {
@@ -164,13 +165,13 @@ impl CallState {
             }
         }
         let value = accumulator.result(runtime)?;
-        (self.accumulator, self.contents) = (rest.iter().all(Range::is_empty).then_some(accumulator), first);
-        self.last = Some((frame, value.clone()));
+        (self.accumulator, self.accumulated_rows) = (rest.iter().all(Range::is_empty).then_some(accumulator), first);
+        self.previous_result = Some((frame, value.clone()));
         Ok(value)
     }
 }
 
-fn positive(argument: i64, function: &str, code: &str) -> SqlResult<usize> {
+fn require_positive(argument: i64, function: &str, code: &str) -> SqlResult<usize> {
     let refusal = || SqlError::new(sqlstate(code), format!("argument of {function} must be greater than zero"));
     usize::try_from(argument).ok().filter(|number| *number > 0).ok_or_else(refusal)
 }

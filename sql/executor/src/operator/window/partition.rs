@@ -35,7 +35,7 @@ pub(super) struct Partition {
     last_group: i64,
     /// The position of the buffered row that is loaded into the registers (value slots), if any. While one is loaded,
     /// the input's current row is saved in `input_row`.
-    loaded: Option<usize>,
+    loaded_row: Option<usize>,
     input_row: Vec<Value>,
     key: Vec<u8>,
     partition_key: Option<Vec<u8>>,
@@ -133,7 +133,7 @@ impl PartitionReader<'_, '_> {
             self.restore_input_row();
             return Ok(());
         }
-        match self.partition.loaded.replace(row) {
+        match self.partition.loaded_row.replace(row) {
             Some(loaded) if loaded == row => return Ok(()),
             Some(_) => {}
             None => self.swap_input_row(),
@@ -180,7 +180,7 @@ impl PartitionReader<'_, '_> {
     }
 
     fn restore_input_row(&mut self) {
-        if self.partition.loaded.take().is_some() {
+        if self.partition.loaded_row.take().is_some() {
             self.swap_input_row();
         }
     }

@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use rupg_sql::nodes::RangeVar;
 
 use super::{
-    range_table::{ColumnName, Origin},
+    range_table::{ColumnName, ColumnOrigin},
     references::ColumnUse,
-    rewrite::{RenameMode, Rewriter, full_name, relation_oid},
+    rewrite::{RenameMode, StoredSqlRewriter, full_name, relation_oid},
     sites::NameLocations,
 };
 use crate::{
     Address,
     catalog::aliases,
     oids::object_of,
-    parse::parsed::{qualified, quoted},
+    parse::parsed::{qualified_name, quoted},
 };
 
-impl<'a> Rewriter<'a> {
+impl<'a> StoredSqlRewriter<'a> {
     /// Returns the new name of a renamed column, an empty string for a dropped column, and `None` for an unchanged one.
-    pub(super) fn new_column_name(&self, (relation, number): Origin) -> Option<&'a str> {
+    pub(super) fn new_column_name(&self, (relation, number): ColumnOrigin) -> Option<&'a str> {
         let old = self.old.relation(relation)?.column(number)?;
         let new = self.new.catalog().relation(relation)?.column(number)?;
         (new.name != old.name).then_some(if new.dropped { "" } else { new.name.as_str() })
@@ -41,7 +41,7 @@ impl<'a> Rewriter<'a> {
 
     /// Returns true if a relation other than the one with the oid `own_relation` has gained a column called `name`, by
     /// ADD or RENAME COLUMN. An unqualified `name` could then resolve to the wrong column.
-    fn is_contested(&self, name: &str, own_relation: u32) -> bool {
+    fn is_new_in_other_relation(&self, name: &str, own_relation: u32) -> bool {
         let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own_relation);
         others.any(|used| self.new_column_names(used.oid).contains(&name))
     }
@@ -61,7 +61,7 @@ impl<'a> Rewriter<'a> {
     ///
     /// The analysed tree cannot answer this: there a view is replaced by its base table, and the ON CONFLICT target is
     /// missing.
-    fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
+    fn rewrite_target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
         let own_name = alias.unwrap_or(old.name.as_str());
@@ -74,44 +74,47 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Rewrites the dotted name at a location: a column, `*`, a whole row, a parameter, or a call in the form `t.f`.
-    pub(super) fn column_ref(&mut self, location: i32, sites: &NameLocations) -> Option<()> {
-        let (source, first, place) = (&self.source, self.source.at(location)?, usize::try_from(location).ok()?);
+    pub(super) fn rewrite_column_ref(&mut self, location: i32, sites: &NameLocations) -> Option<()> {
+        let (source, first, place) =
+            (&self.source, self.source.token_index(location)?, usize::try_from(location).ok()?);
         let (last, uses) = (source.name_end(first), &self.references.columns);
         if let Some((_, function)) =
             self.references.functions.iter().find(|(candidate, _)| *candidate == place && last > first)
         {
             let (id, name) = (object_of(*function)?, &self.new.catalog().function(*function)?.name);
-            let call = format!("{}({}.*)", qualified(&aliases::schema(id), name), source.slice(first, last - 2));
-            return self.rename(first, name, &call);
+            let call =
+                format!("{}({}.*)", qualified_name(&aliases::schema_name(id), name), source.slice(first, last - 2));
+            return self.replace_name(first, name, &call);
         }
         if let Some(number) = self.references.parameters.get(&place).copied() {
-            let is_captured = first == last && self.is_contested(source.word(first), 0);
-            return if is_captured { self.rename(first, "", &format!("${number}")) } else { None };
+            let is_captured = first == last && self.is_new_in_other_relation(source.word(first), 0);
+            return if is_captured { self.replace_name(first, "", &format!("${number}")) } else { None };
         }
         // A column reference may be missing from the analysed tree, because the analyser merges equal expressions of
         // the select list, GROUP BY and ORDER BY. In that case use another reference with the same text.
         let is_equal = |column_use: &&ColumnUse| {
             source
-                .at(column_use.location)
+                .token_index(column_use.location)
                 .is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
         };
         let analysed = || {
             uses.iter().find(|column_use| column_use.location == place).or_else(|| uses.iter().find(is_equal)).cloned()
         };
-        let target = sites.write_targets.get(&location).and_then(|table| self.target_column(table, first, last));
+        let target =
+            sites.write_targets.get(&location).and_then(|table| self.rewrite_target_column(table, first, last));
         let column = target.or_else(analysed)?;
-        if source.is(last, "*") && column.origin.1 != 0 {
+        if source.is_keyword(last, "*") && column.origin.1 != 0 {
             let all = Vec::from_iter(uses.iter().filter(|column_use| column_use.location == column.location));
             let origins = BTreeSet::from_iter(all.iter().map(|column| column.origin.0));
             if self.mode == RenameMode::Aliases
                 || origins.iter().any(|origin| !self.new_column_names(*origin).is_empty())
             {
                 let list =
-                    self.column_list(&all, first, sites.targets.iter().any(|(candidate, _)| *candidate == location));
-                return self.rename(first, "*", &list);
+                    self.star_expansion(&all, first, sites.targets.iter().any(|(candidate, _)| *candidate == location));
+                return self.replace_name(first, "*", &list);
             }
         }
-        self.column(&column, first, last)
+        self.rewrite_column(&column, first, last)
     }
 
     /// Returns the name of `column` that the SQL text uses at token `first`. A column can have several names, because
@@ -120,16 +123,16 @@ impl<'a> Rewriter<'a> {
         let (source, last) = (&self.source, self.source.name_end(first));
         let fits = |name: &&ColumnName| {
             (first == last || source.word(last - 2) == name.qualifier)
-                && (source.is(last, "*") || source.word(last) == name.column)
+                && (source.is_keyword(last, "*") || source.word(last) == name.column)
         };
         column.names.iter().rfind(fits).unwrap_or(&column.names[0])
     }
 
-    fn column(&mut self, column: &ColumnUse, first: usize, last: usize) -> Option<()> {
+    fn rewrite_column(&mut self, column: &ColumnUse, first: usize, last: usize) -> Option<()> {
         let (source, old) = (&self.source, self.name_in_text(column, first));
-        let ((relation, name), is_star) = (self.new_names(column, old), source.is(last, "*"));
+        let ((relation, name), is_star) = (self.new_names(column, old), source.is_keyword(last, "*"));
         if column.origin.1 == 0 && !is_star {
-            return self.rename(first, &relation, &quoted(&relation));
+            return self.replace_name(first, &relation, &quoted(&relation));
         }
         let is_renamed = source.word(last) == old.column && name != old.column;
         let own_name = if is_renamed { quoted(&name) } else { source.slice(last, last).to_owned() };
@@ -141,7 +144,8 @@ impl<'a> Rewriter<'a> {
             // column, and for the source row in a MERGE clause.
             _ if relation.is_empty() => (last > first).then(|| source.slice(first, last - 2).to_owned()),
             0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
-            0 => ((is_renamed && has_aliases) || self.is_contested(&name, column.origin.0)).then(|| quoted(&relation)),
+            0 => ((is_renamed && has_aliases) || self.is_new_in_other_relation(&name, column.origin.0))
+                .then(|| quoted(&relation)),
             2 if source.word(first) != old.qualifier || relation == old.qualifier => {
                 Some(source.slice(first, first).to_owned())
             }
@@ -150,24 +154,24 @@ impl<'a> Rewriter<'a> {
                 .or_else(|| Some(quoted(&relation))),
         };
         let written = qualifier.map_or_else(|| own_name.clone(), |qualifier| format!("{qualifier}.{own_name}"));
-        self.rename(first, &name, &written)
+        self.replace_name(first, &name, &written)
     }
 
     /// Returns the explicit column list that replaces the `*` reference starting at token `first`.
-    fn column_list(&self, columns: &[&ColumnUse], first: usize, is_result: bool) -> String {
+    fn star_expansion(&self, columns: &[&ColumnUse], first: usize, is_result: bool) -> String {
         let mut seen = BTreeSet::new();
         let item = |column: &&ColumnUse| {
             let old = self.name_in_text(column, first);
             let (relation, name) = self.new_names(column, old);
-            let written = if relation.is_empty() { quoted(&name) } else { qualified(&relation, &name) };
+            let written = if relation.is_empty() { quoted(&name) } else { qualified_name(&relation, &name) };
             if is_result && name != old.column { format!("{written} AS {}", quoted(&old.column)) } else { written }
         };
         Vec::from_iter(columns.iter().map(item).filter(|item| seen.insert(item.clone()))).join(", ")
     }
 
     /// Updates the name of a target column listed in INSERT, SET or ON CONFLICT, after a rename.
-    pub(super) fn assignment(&mut self, table: &RangeVar, location: i32) -> Option<()> {
-        let (table, at) = (relation_oid(self.runtime, table)?, self.source.at(location)?);
+    pub(super) fn rewrite_assignment(&mut self, table: &RangeVar, location: i32) -> Option<()> {
+        let (table, at) = (relation_oid(self.runtime, table)?, self.source.token_index(location)?);
         let number = self.old.relation(table)?.column_number(self.source.word(at))?;
         self.references.addresses.insert(Address { column: u32::try_from(number).ok()?, ..Address::relation(table) });
         let name = self.new_column_name((table, number))?;
@@ -179,12 +183,13 @@ impl<'a> Rewriter<'a> {
     ///
     /// The parse tree has no source location for a field. So the tokens are searched for the forms `(…).f`, `[…].f`,
     /// `parameter.f` and `SET column.f`.
-    pub(super) fn field(&mut self, origin: Origin, sites: &NameLocations) -> Option<()> {
+    pub(super) fn rewrite_field_refs(&mut self, origin: ColumnOrigin, sites: &NameLocations) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());
-        let brackets = (0..source.count()).filter(|at| source.is(*at, ")") || source.is(*at, "]"));
-        let parameters = self.references.parameters.keys().filter_map(|location| source.at(*location));
-        let assigned = sites.assignments.iter().filter_map(|(_, location)| source.at(*location));
+        let brackets =
+            (0..source.token_count()).filter(|at| source.is_keyword(*at, ")") || source.is_keyword(*at, "]"));
+        let parameters = self.references.parameters.keys().filter_map(|location| source.token_index(*location));
+        let assigned = sites.assignments.iter().filter_map(|(_, location)| source.token_index(*location));
         let rows = brackets.chain(parameters).chain(assigned);
         let fields = rows.flat_map(|row| (row + 2..=source.name_end(row)).step_by(2));
         let fields = Vec::from_iter(fields.filter(|at| source.word(*at) == old));

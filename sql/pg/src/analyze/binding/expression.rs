@@ -10,15 +10,15 @@ use rupg_sql::nodes::{ColumnRef, Equal, Node};
 use rupg_types::oid;
 
 use super::{
-    references::{ReferenceCollector, References, assigned, select_of, type_name},
-    rewrite::{Rewriter, full_name},
+    references::{ReferenceCollector, References, select_of, type_name, with_assignment_cast},
+    rewrite::{StoredSqlRewriter, full_name},
     sites::NameLocations,
-    source::{Source, first_target, parse_tree},
+    source::{SourceEditor, first_target, parse_tree},
 };
 use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
     analyze::{
-        casts::probe::Subject,
+        casts::probe::TypeProber,
         objects::dependencies::{PG_CLASS, PG_TYPE},
     },
     catalog::aliases,
@@ -26,8 +26,8 @@ use crate::{
     functions::overrides,
     oids::{object_of, oid_of},
     parse::{
-        collate::{self, Parentheses},
-        parsed::{name_of, not_yet, qualified, quoted},
+        collate::{self, ParenthesesMode},
+        parsed::{name_of, not_yet, qualified_name, quoted},
     },
     runtime::Runtime,
 };
@@ -82,7 +82,7 @@ impl TextKind {
 
     /// Returns the names of the columns that a text of this kind reads. Empty if the text does not parse.
     pub fn columns(self, text: &str) -> BTreeSet<String> {
-        let sites = NameLocations::of(&self.parse(text).unwrap_or_default().1);
+        let sites = NameLocations::from_nodes(&self.parse(text).unwrap_or_default().1);
         sites.columns.iter().map(|column| name_of(&column.fields).1).collect()
     }
 }
@@ -117,7 +117,7 @@ pub fn is_untyped_literal(expression: &str) -> bool {
 
 /// Returns true if the expression contains a subquery.
 pub fn has_subquery(expression: &str) -> bool {
-    NameLocations::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
+    NameLocations::from_nodes(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
 }
 
 /// Returns true if a stored expression can be evaluated only in a session, because it calls a function such as
@@ -128,8 +128,10 @@ pub fn needs_session(expression: &str) -> bool {
     const SESSION_FUNCTIONS: [&str; 5] =
         ["current_schema", "current_schemas", "current_catalog", "current_database", "pg_backend_pid"];
     let (statement, expressions) = TextKind::Expression.parse(expression).unwrap_or_default();
-    let (sites, Ok(source)) = (NameLocations::of(&expressions), Source::new(&statement)) else { return false };
-    let calls = sites.calls.iter().chain(&sites.keywords).filter_map(|location| source.at(*location));
+    let (sites, Ok(source)) = (NameLocations::from_nodes(&expressions), SourceEditor::new(&statement)) else {
+        return false;
+    };
+    let calls = sites.calls.iter().chain(&sites.keywords).filter_map(|location| source.token_index(*location));
     let mut names = calls.map(|first| source.word(source.name_end(first)));
     names.any(|name| SEQUENCES.contains(&name) || SESSION_FUNCTIONS.contains(&name) || overrides::is_sessions(name))
 }
@@ -137,9 +139,9 @@ pub fn needs_session(expression: &str) -> bool {
 /// Returns the expression with references to the column `old` renamed to `new`.
 pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
     let (statement, expressions) = TextKind::Expression.parse(expression)?;
-    let mut source = Source::new(&statement)?;
-    for column in NameLocations::of(&expressions).columns {
-        if let Some(at) = source.at(column.location).filter(|at| source.word(*at) == old) {
+    let mut source = SourceEditor::new(&statement)?;
+    for column in NameLocations::from_nodes(&expressions).columns {
+        if let Some(at) = source.token_index(column.location).filter(|at| source.word(*at) == old) {
             source.replace(at, at, &quoted(new));
         }
     }
@@ -158,10 +160,10 @@ impl AnalyzerCatalog {
     }
 
     /// Returns a FROM clause that gives a domain check's VALUE the type `base`.
-    pub(super) fn domain_scope(&self, base: u32) -> String {
+    pub(super) fn domain_from_clause(&self, base: u32) -> String {
         format!(
             "FROM (SELECT NULL::{} AS value) own",
-            self.name_at(Address::new(PG_TYPE, base), &[]).unwrap_or_default()
+            self.object_name(Address::new(PG_TYPE, base), &[]).unwrap_or_default()
         )
     }
 
@@ -174,7 +176,7 @@ impl AnalyzerCatalog {
         from: &str,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        let runtime = Runtime::naming(session_snapshot, self);
+        let runtime = Runtime::for_analysis(session_snapshot, self);
         if !self.applies_casts(&runtime) {
             return Ok(None);
         }
@@ -187,7 +189,7 @@ impl AnalyzerCatalog {
             select.and_then(|select| rupg_analyze::analyze(&select, env, &Params::default())).map(drop)
         };
         let results = Vec::from_iter(if let TextKind::Assignment(to, _) = kind { Some(to) } else { None });
-        let subject = Subject { declared: None, results: &results, analyse: &analyse };
+        let subject = TypeProber { declared: None, results: &results, analyse: &analyse };
         let written = self.text_with_casts(statement, &tree_of, &subject, &runtime);
         Ok(written.map_err(|error| error.with_position(None))?.map(|(mut text, _)| text.split_off(kind.prefix().len())))
     }
@@ -201,18 +203,19 @@ impl AnalyzerCatalog {
         trees: &[Expr],
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<String>> {
-        if !base_type::has_text(self.catalog()) {
+        if !base_type::has_citext(self.catalog()) {
             return Ok(None);
         }
-        let (mut source, mut is_changed) = (Source::new(statement)?, false);
+        let (mut source, mut is_changed) = (SourceEditor::new(statement)?, false);
         for mut tree in trees.iter().cloned() {
-            base_type::retype_expression(&mut tree);
+            base_type::retype_expr(&mut tree);
             tree.find(0, &mut |part, _| {
                 let ExprKind::Func(Func { oid, form: FuncForm::Call, .. }) = &part.kind else { return None };
-                let (id, at) = (object_of(*oid).filter(|_| extensions::is_native(*oid))?, source.at(part.location?)?);
+                let (id, at) =
+                    (object_of(*oid).filter(|_| extensions::is_native(*oid))?, source.token_index(part.location?)?);
                 let object = self.object(id).filter(|object| session_snapshot.schemas.contains(&object.schema))?;
                 if source.name_end(at) == at && source.word(at) == object.name {
-                    source.replace(at, at, &qualified(&aliases::schema(id), &object.name));
+                    source.replace(at, at, &qualified_name(&aliases::schema_name(id), &object.name));
                     is_changed = true;
                 }
                 None::<()>
@@ -227,44 +230,46 @@ impl AnalyzerCatalog {
         (kind, text): (TextKind, &str),
         session_snapshot: &SessionSnapshot,
         new: &AnalyzerCatalog,
-    ) -> Result<Rewrite> {
+    ) -> Result<RewrittenText> {
         let (names, session_snapshot) = (self.with_aliases(text)?, session_snapshot.clone().with_markers(text));
         let pinned =
             format!("{}{}", kind.prefix(), names.with_pinned_collations(text, &session_snapshot.schemas, new)?);
-        let marked = collate::marked_expression(&pinned).unwrap_or(pinned);
+        let marked = collate::expression_with_markers(&pinned).unwrap_or(pinned);
         let ((statement, mut expressions), catalog) = (kind.parse(&marked[kind.prefix().len()..])?, names.catalog());
-        let sites = NameLocations::of(&expressions);
+        let sites = NameLocations::from_nodes(&expressions);
         let table = id.and_then(|id| catalog.relation(oid_of(id)));
         let table = table.and_then(|table| full_name(catalog, table.namespace, &table.name));
         let mut from = table.map_or_else(String::new, |table| format!("FROM ONLY {table}"));
         match kind {
-            TextKind::DomainCheck(base) => from = names.domain_scope(base),
+            TextKind::DomainCheck(base) => from = names.domain_from_clause(base),
             TextKind::Assignment(oid, type_mod) => {
-                expressions
-                    .iter_mut()
-                    .for_each(|expression| *expression = assigned(expression, Some(&type_name(oid, type_mod))));
+                expressions.iter_mut().for_each(|expression| {
+                    *expression = with_assignment_cast(expression, Some(&type_name(oid, type_mod)))
+                });
             }
             _ => {}
         }
         if let Some(text) = names.expressions_with_casts(kind, &statement, &from, &session_snapshot)? {
             return self.rewrite_text(id, (kind, &text), &session_snapshot, new);
         }
-        let runtime = Runtime::naming(&session_snapshot, &names);
+        let runtime = Runtime::for_analysis(&session_snapshot, &names);
         let mut collector = ReferenceCollector::new(&runtime, catalog);
-        let trees = collector.expressions(expressions, &from).map_err(|error| error.with_position(None))?;
+        let trees = collector.visit_expressions(expressions, &from).map_err(|error| error.with_position(None))?;
         if let Some(text) = names.with_citext_overloads(&statement, &trees, &session_snapshot)? {
             return self.rewrite_text(id, (kind, &text[kind.prefix().len()..]), &session_snapshot, new);
         }
-        let mut rewriter = Rewriter::new(Source::new(&statement)?, collector.finish(), &runtime, [&names, new]);
+        let mut rewriter =
+            StoredSqlRewriter::new(SourceEditor::new(&statement)?, collector.finish(), &runtime, [&names, new]);
         rewriter.is_of_table = true;
         let (mut bound, mut references) = rewriter.finish(&sites)?;
-        let mut text = collate::unmarked(&bound.split_off(kind.prefix().len()), Parentheses::None, &str::to_owned);
+        let mut text =
+            collate::markers_to_clauses(&bound.split_off(kind.prefix().len()), ParenthesesMode::None, &str::to_owned);
         if kind == TextKind::PartitionKey {
             let classes;
             (text, classes) = names.with_pinned_classes(&text, &session_snapshot, new)?;
             references.addresses.extend(classes);
         }
-        Ok(Rewrite { text, statement, references, trees })
+        Ok(RewrittenText { text, statement, references, trees })
     }
 
     /// Rewrites a stored expression so that its names and constants depend on no session setting. `table` is the id of
@@ -283,7 +288,7 @@ impl AnalyzerCatalog {
         let plain = std::ptr::eq(self, new).then(|| self.without_row_types()).flatten();
         let plain_rewrite = plain.as_ref().and_then(|plain| {
             let rewrite = plain.rewrite_text(table, (kind, text), session_snapshot, plain).ok()?;
-            (!rewrite.trees.iter().any(crate::analyze::row_types::is_needed_by)).then_some((rewrite, plain))
+            (!rewrite.trees.iter().any(crate::analyze::row_types::needs_row_type)).then_some((rewrite, plain))
         });
         let (rewrite, new) = match plain_rewrite {
             Some(found) => found,
@@ -298,7 +303,7 @@ impl AnalyzerCatalog {
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
-            let expression = names.shown_expression(&stored, table.map_or(0, oid_of), &[]).ok()?;
+            let expression = names.deparse_expression(&stored, table.map_or(0, oid_of), &[]).ok()?;
             verified(aliases::with_markers_of(expression.plain, &rewrite.text))
         };
         verified(rewrite.text.clone()).or_else(deparsed).ok_or_else(|| {
@@ -311,23 +316,28 @@ impl AnalyzerCatalog {
     ///
     /// Except in a default, no cast is added if both the literal's type and `to` are `text` or `varchar`.
     pub fn with_literal_types(&self, table: u32, kind: TextKind, text: &str, to: u32) -> Result<String> {
-        let Rewrite { references, statement, .. } =
+        let RewrittenText { references, statement, .. } =
             self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?;
         let (statement, expressions) = kind.parse(&statement[kind.prefix().len()..])?;
-        let (mut source, sites, catalog) = (Source::new(&statement)?, NameLocations::of(&expressions), self.catalog());
-        let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
+        let (mut source, sites, catalog) =
+            (SourceEditor::new(&statement)?, NameLocations::from_nodes(&expressions), self.catalog());
+        let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.token_index((*constant)?)));
         for (location, type_oid) in references.literal_types {
             let type_name = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
-            let name = type_name.or_else(|| Some(qualified("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
+            let name = type_name.or_else(|| Some(qualified_name("pg_catalog", builtin::type_by_oid(type_oid)?.name)));
             let are_strings = !matches!(kind, TextKind::Assignment(..))
                 && [type_oid, to].iter().all(|oid| matches!(*oid, oid::TEXT | oid::VARCHAR));
             let name = name.filter(|_| type_oid != oid::UNKNOWN && !are_strings);
-            let at = source.at(location).filter(|at| source.is_string(*at) && !typed.contains(at));
+            let at = source.token_index(location).filter(|at| source.is_string(*at) && !typed.contains(at));
             if let Some((at, name)) = at.zip(name) {
-                source.append(at, &format!("::{name} "));
+                source.insert_after(at, &format!("::{name} "));
             }
         }
-        Ok(collate::unmarked(source.finish()[kind.prefix().len()..].trim_end(), Parentheses::None, &str::to_owned))
+        Ok(collate::markers_to_clauses(
+            source.finish()[kind.prefix().len()..].trim_end(),
+            ParenthesesMode::None,
+            &str::to_owned,
+        ))
     }
 
     /// Returns the functions, operators, types and relations, including built-in ones, that a table's stored expression
@@ -338,7 +348,7 @@ impl AnalyzerCatalog {
     }
 }
 
-struct Rewrite {
+struct RewrittenText {
     text: String,
     /// The statement that was analysed, to which the locations in `references` refer.
     statement: String,

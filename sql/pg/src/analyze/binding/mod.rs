@@ -41,4 +41,4 @@ pub use references::Fingerprint;
 pub use rewrite::RenameMode;
 pub(crate) use rewrite::full_name;
 pub(crate) use rule_actions::ProductQuery;
-pub(crate) use rules::BoundRules;
+pub(crate) use rules::RuleRewriter;

@@ -5,11 +5,11 @@ use rupg_analyze::{Expr, ExprKind, FromItem, Join, Query, Relation, Var};
 use rupg_catalog::Catalog;
 
 /// A column of a table, a view or a composite type: `pg_class.oid` and `attnum`. The oid is 0 for a computed column.
-pub(super) type Origin = (u32, i16);
+pub(super) type ColumnOrigin = (u32, i16);
 
 /// An entry in the column list of a FROM item: a column, or a marker for where a table's columns end.
 pub(super) enum ColumnSlot {
-    Column(String, Origin),
+    Column(String, ColumnOrigin),
     /// Marks the end of the columns of the relation with this oid. ADD COLUMN inserts new columns at this point.
     End(u32),
 }
@@ -42,7 +42,7 @@ pub(super) fn relation_of_type(catalog: &Catalog, row_type: u32) -> Option<&rupg
 
 /// Returns the relation oid and `attnum` of column `number` of a FROM item. For a function in FROM, they identify an
 /// attribute of the function's composite result type.
-pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Origin {
+pub(super) fn column_origin(catalog: &Catalog, relation: &Relation, number: i16) -> ColumnOrigin {
     let of_function = || {
         let (calls, index) = (&relation.function.as_ref()?.calls, usize::try_from(number - 1).ok()?);
         let mut types = calls.iter().flat_map(|(call, width)| std::iter::repeat_n(call.ty, *width));
@@ -54,7 +54,7 @@ pub(super) fn origin(catalog: &Catalog, relation: &Relation, number: i16) -> Ori
 
 /// Returns the qualified name of column `number` of a FROM item, such as `t.a`. Aliases of enclosing joins are ignored.
 /// The column part is empty for a whole-row reference or a system column.
-pub(super) fn own_name(relation: &Relation, number: i16) -> ColumnName {
+pub(super) fn qualified_column_name(relation: &Relation, number: i16) -> ColumnName {
     let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
     let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
     ColumnName {
@@ -99,8 +99,8 @@ pub(super) fn add_join_names(query: &Query, expr: &Expr, names: &mut Vec<ColumnN
 pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<ColumnSlot> {
     let mut slots = Vec::new();
     for number in (1..i16::MAX).take(relation.columns.len()) {
-        let [column, next] = [number, number + 1].map(|number| origin(catalog, relation, number));
-        slots.push(ColumnSlot::Column(own_name(relation, number).column, column));
+        let [column, next] = [number, number + 1].map(|number| column_origin(catalog, relation, number));
+        slots.push(ColumnSlot::Column(qualified_column_name(relation, number).column, column));
         if usize::try_from(number) == Ok(relation.columns.len()) || next.0 != column.0 || next.1 <= column.1 {
             slots.push(ColumnSlot::End(column.0));
         }

@@ -14,16 +14,16 @@ use rupg_sql::nodes::{
     SetOperation,
 };
 
-use super::{rewrite::relation_oid, rules::BoundRules};
+use super::{rewrite::relation_oid, rules::RuleRewriter};
 use crate::{
-    compat::rules::{rule_notify, rule_returning::Write, rule_rows},
+    compat::rules::{rule_notify, rule_returning::WriteParts, rule_rows},
     parse::{parsed::not_yet, walk::each_node},
     runtime::Runtime,
 };
 
 /// Where a statement of a rewriting comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum QuerySource {
     Client,
     InsteadRule,
     ConditionalInsteadRule,
@@ -38,7 +38,7 @@ pub(crate) struct ProductQuery {
     pub sets_tag: bool,
     /// The oid of the relation whose rule has the statement as an action; 0 for the client's statement.
     pub(super) rule_relation: u32,
-    pub(super) origin: Origin,
+    pub(super) origin: QuerySource,
     /// Set if the statement has fired rules itself. It holds the conditions of INSTEAD rules, whose rows it skips.
     pub(super) remainder: Option<rupg_analyze::Product>,
 }
@@ -53,15 +53,15 @@ impl ProductQuery {
             }
             None => rupg_analyze::analyze(&self.stmt, runtime, parameters),
         };
-        query.map_err(|error| if self.origin == Origin::Client { error } else { error.with_position(None) })
+        query.map_err(|error| if self.origin == QuerySource::Client { error } else { error.with_position(None) })
     }
 
     /// Names the kind of rules that have made `products` of a statement, for error messages.
     pub(super) fn kind_of_rules(products: &[ProductQuery]) -> &'static str {
         let of_rule = |product: &ProductQuery| match product.origin {
-            Origin::ConditionalInsteadRule => Some("conditional DO INSTEAD"),
-            Origin::AlsoRule => Some("DO ALSO"),
-            Origin::Client | Origin::InsteadRule => None,
+            QuerySource::ConditionalInsteadRule => Some("conditional DO INSTEAD"),
+            QuerySource::AlsoRule => Some("DO ALSO"),
+            QuerySource::Client | QuerySource::InsteadRule => None,
         };
         match products {
             [] => "DO INSTEAD NOTHING",
@@ -77,21 +77,21 @@ impl ProductQuery {
     }
 }
 
-fn word(name: &str) -> Option<Node> {
+fn string_node(name: &str) -> Option<Node> {
     Some(Node::String(name.into()))
 }
 
-fn subquery(query: Node, name: &str, lateral: bool) -> Option<Node> {
+fn subquery_item(query: Node, name: &str, lateral: bool) -> Option<Node> {
     let alias = Some(Box::new(Alias { aliasname: Some(name.into()), colnames: List::new() }));
     Some(Node::RangeSubselect(Box::new(RangeSubselect { lateral, subquery: Some(query), alias })))
 }
 
-fn target(val: Option<Node>) -> Option<Node> {
+fn res_target(val: Option<Node>) -> Option<Node> {
     Some(Node::ResTarget(Box::new(ResTarget { val, location: -1, ..ResTarget::default() })))
 }
 
 /// Returns whether a part of a rule reads OLD or NEW, as a column's qualifier or as a whole row.
-fn reads_row(node: &Node) -> bool {
+fn reads_old_or_new(node: &Node) -> bool {
     let mut found = false;
     each_node(&mut node.clone(), &mut |part| {
         if let Node::ColumnRef(name) = part
@@ -106,28 +106,28 @@ fn reads_row(node: &Node) -> bool {
 /// Marks the subqueries of a FROM item that read OLD or NEW as LATERAL, because those rows become a FROM item too.
 fn make_lateral(item: &mut Node) {
     match item {
-        Node::RangeSubselect(inner) => inner.lateral |= inner.subquery.as_ref().is_some_and(reads_row),
+        Node::RangeSubselect(inner) => inner.lateral |= inner.subquery.as_ref().is_some_and(reads_old_or_new),
         Node::JoinExpr(join) => join.larg.iter_mut().chain(&mut join.rarg).for_each(make_lateral),
         _ => {}
     }
 }
 
 /// Turns VALUES into a SELECT of the same rows, which can have a FROM clause.
-fn select_values(select: &mut SelectStmt) {
+fn values_to_select(select: &mut SelectStmt) {
     const NAME: &str = "*VALUES*";
     let mut rows = std::mem::take(&mut select.valuesLists);
     if let [Some(Node::List(items))] = &mut rows[..] {
-        select.targetList = std::mem::take(items).into_iter().map(target).collect();
+        select.targetList = std::mem::take(items).into_iter().map(res_target).collect();
     } else if !rows.is_empty() {
         let values = Node::SelectStmt(Box::new(SelectStmt { valuesLists: rows, ..SelectStmt::default() }));
-        let all = ColumnRef { fields: vec![word(NAME), Some(Node::A_Star(Default::default()))], location: -1 };
-        select.fromClause.push(subquery(values, NAME, true));
-        select.targetList = vec![target(Some(Node::ColumnRef(Box::new(all))))];
+        let all = ColumnRef { fields: vec![string_node(NAME), Some(Node::A_Star(Default::default()))], location: -1 };
+        select.fromClause.push(subquery_item(values, NAME, true));
+        select.targetList = vec![res_target(Some(Node::ColumnRef(Box::new(all))))];
     }
 }
 
 /// Returns the FROM and WHERE clauses of an action, which get the rows of the firing statement and the rule's condition.
-fn clauses(action: &mut Node) -> Result<(&mut List, &mut Option<Node>)> {
+fn from_and_where_mut(action: &mut Node) -> Result<(&mut List, &mut Option<Node>)> {
     match action {
         Node::UpdateStmt(update) => {
             let update = &mut **update;
@@ -137,25 +137,27 @@ fn clauses(action: &mut Node) -> Result<(&mut List, &mut Option<Node>)> {
             let delete = &mut **delete;
             Ok((&mut delete.usingClause, &mut delete.whereClause))
         }
-        Node::InsertStmt(insert) => clauses(insert.selectStmt.get_or_insert_with(|| Node::SelectStmt(Box::default()))),
+        Node::InsertStmt(insert) => {
+            from_and_where_mut(insert.selectStmt.get_or_insert_with(|| Node::SelectStmt(Box::default())))
+        }
         Node::SelectStmt(select) => {
             let select = &mut **select;
             if select.op != SetOperation::SETOP_NONE {
                 let message = "conditional UNION/INTERSECT/EXCEPT statements are not implemented";
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            select_values(select);
+            values_to_select(select);
             Ok((&mut select.fromClause, &mut select.whereClause))
         }
         _ => Err(Error::internal("a rule has an action of an unknown kind")),
     }
 }
 
-impl BoundRules<'_> {
+impl RuleRewriter<'_> {
     /// Applies the rules to `statement`. Returns the statements that run in its place, or `None` if no rule applies.
     pub(crate) fn rewrite(&self, statement: &Node) -> Result<Option<Vec<ProductQuery>>> {
-        let mut products = self.expand(statement.clone(), Origin::Client, 0, &mut Vec::new())?;
-        if matches!(&products[..], [ProductQuery { origin: Origin::Client, remainder: None, .. }]) {
+        let mut products = self.expand(statement.clone(), QuerySource::Client, 0, &mut Vec::new())?;
+        if matches!(&products[..], [ProductQuery { origin: QuerySource::Client, remainder: None, .. }]) {
             return Ok(None);
         }
         let with = match statement {
@@ -164,15 +166,16 @@ impl BoundRules<'_> {
             Node::DeleteStmt(delete) => delete.withClause.as_ref(),
             _ => None,
         };
-        if with.is_some() && products.iter().filter(|product| !rule_notify::is_marked(&product.stmt)).count() > 1 {
+        if with.is_some() && products.iter().filter(|product| !rule_notify::is_notify_marker(&product.stmt)).count() > 1
+        {
             let message = "WITH cannot be used in a query that is rewritten by rules into multiple queries";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let kind = std::mem::discriminant(statement);
         let replaces = |product: &ProductQuery| {
-            product.origin != Origin::AlsoRule && std::mem::discriminant(&product.stmt) == kind
+            product.origin != QuerySource::AlsoRule && std::mem::discriminant(&product.stmt) == kind
         };
-        let client_position = products.iter().position(|product| product.origin == Origin::Client);
+        let client_position = products.iter().position(|product| product.origin == QuerySource::Client);
         if let Some(main) = client_position.or_else(|| products.iter().rposition(replaces)) {
             products[main].sets_tag = true;
         }
@@ -184,13 +187,13 @@ impl BoundRules<'_> {
     fn expand(
         &self,
         stmt: Node,
-        origin: Origin,
+        origin: QuerySource,
         rule_relation: u32,
         active: &mut Vec<(u32, u8)>,
     ) -> Result<Vec<ProductQuery>> {
         // The catalog's rules have no actions, so this gives at most the statement itself.
         let Some(mut remainder) =
-            rupg_analyze::query_rewrite(&stmt, &Runtime::naming(&self.session_snapshot, &self.names))?
+            rupg_analyze::query_rewrite(&stmt, &Runtime::for_analysis(&self.session_snapshot, &self.names))?
         else {
             return Ok(vec![ProductQuery { stmt, sets_tag: false, rule_relation, origin, remainder: None }]);
         };
@@ -202,9 +205,9 @@ impl BoundRules<'_> {
         for rule in rules {
             let Some(definition) = self.definitions.get(&rule.oid) else { continue };
             let origin = match (rule.instead, rule.qualified) {
-                (true, false) => Origin::InsteadRule,
-                (true, true) => Origin::ConditionalInsteadRule,
-                (false, _) => Origin::AlsoRule,
+                (true, false) => QuerySource::InsteadRule,
+                (true, true) => QuerySource::ConditionalInsteadRule,
+                (false, _) => QuerySource::AlsoRule,
             };
             for action in definition.actions.iter().flatten() {
                 if active.contains(&(rule.relation, rule.event)) {
@@ -261,8 +264,8 @@ impl BoundRules<'_> {
             Node::DeleteStmt(delete) => (delete.whereClause.is_some(), !delete.usingClause.is_empty()),
             _ => (true, false),
         };
-        let needs_rows = has_condition || reads_row(&action) || condition.is_some_and(reads_row);
-        if rule_notify::is_marked(&action) || (!needs_rows && !has_from && condition.is_none()) {
+        let needs_rows = has_condition || reads_old_or_new(&action) || condition.is_some_and(reads_old_or_new);
+        if rule_notify::is_notify_marker(&action) || (!needs_rows && !has_from && condition.is_none()) {
             return Ok(action);
         }
         if !needs_rows && has_from {
@@ -271,14 +274,14 @@ impl BoundRules<'_> {
         if let Node::InsertStmt(insert) = &mut action {
             self.omit_defaults(insert)?;
         }
-        let (from, filter) = clauses(&mut action)?;
+        let (from, filter) = from_and_where_mut(&mut action)?;
         if needs_rows {
             let mut rows = firing.clone();
-            if let Some(write) = Write::of(&mut rows) {
+            if let Some(write) = WriteParts::from_node(&mut rows) {
                 *write.returning = None;
             }
             from.iter_mut().flatten().for_each(make_lateral);
-            from.insert(0, subquery(rows, rule_rows::NAME, false));
+            from.insert(0, subquery_item(rows, rule_rows::NAME, false));
         }
         *filter = match (filter.take(), condition.cloned()) {
             (existing @ Some(_), more @ Some(_)) => {
@@ -307,7 +310,7 @@ impl BoundRules<'_> {
                 return Err(not_yet("DEFAULT in only some rows of a rule's VALUES"));
             }
             if insert.cols.is_empty() {
-                let runtime = Runtime::naming(&self.session_snapshot, &self.names);
+                let runtime = Runtime::for_analysis(&self.session_snapshot, &self.names);
                 let table = insert.relation.as_deref().and_then(|name| relation_oid(&runtime, name));
                 let columns = table
                     .and_then(|oid| self.names.catalog().relation(oid))

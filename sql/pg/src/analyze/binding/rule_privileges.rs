@@ -14,8 +14,8 @@ use rupg_analyze::{Params, PermInfo, Query};
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, RangeSubselect, RangeVar, SelectStmt};
 
-use super::{rewrite::relation_oid, rule_actions::ProductQuery, rules::BoundRules};
-use crate::{analyze::privileges::Authorship, compat::rules::rule_rows, parse::parsed::not_yet, runtime::Runtime};
+use super::{rewrite::relation_oid, rule_actions::ProductQuery, rules::RuleRewriter};
+use crate::{analyze::privileges::StatementOrigin, compat::rules::rule_rows, parse::parsed::not_yet, runtime::Runtime};
 
 /// The parts of INSERT, UPDATE or DELETE.
 struct WriteParts<'a> {
@@ -31,7 +31,7 @@ struct WriteParts<'a> {
 }
 
 impl<'a> WriteParts<'a> {
-    fn of(statement: &'a Node) -> Option<Self> {
+    fn from_node(statement: &'a Node) -> Option<Self> {
         let (table, event, privilege, from, is_unconditional) = match statement {
             Node::UpdateStmt(update) => {
                 (&update.relation, b'2', 4, &update.fromClause[..], update.whereClause.is_none())
@@ -54,15 +54,15 @@ impl<'a> WriteParts<'a> {
 fn firing_statement(action: &Node) -> Option<&Node> {
     let from = match action {
         Node::SelectStmt(select) => &select.fromClause[..],
-        write => WriteParts::of(write)?.from,
+        write => WriteParts::from_node(write)?.from,
     };
     let Some(Node::RangeSubselect(rows)) = from.first()? else { return None };
-    rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
+    rows.subquery.as_ref().filter(|inner| WriteParts::from_node(inner).is_some())
 }
 
 /// Returns the privilege requirements in `all` that are not in `inner`, and assigns them to the owner of the relation
 /// whose oid is `owner`. If `owner` is 0, they stay with the current user.
-pub(super) fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
+pub(super) fn remaining_privileges(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|candidate| candidate == perm) {
             all.remove(at);
@@ -72,7 +72,7 @@ pub(super) fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32)
     all
 }
 
-impl BoundRules<'_> {
+impl RuleRewriter<'_> {
     /// Decides for each privilege that `query` requires whether the user or the owner of a rule's table must have it.
     ///
     /// `query` is the analysed form of `product`, one of the statements that rules produced from the user's statement
@@ -82,7 +82,7 @@ impl BoundRules<'_> {
         original: &Node,
         product: &ProductQuery,
         query: &mut Query,
-    ) -> Result<Authorship> {
+    ) -> Result<StatementOrigin> {
         let catalog = self.names.catalog();
         if catalog.relations().any(|relation| relation.name == rule_rows::NAME) {
             return Err(not_yet("a relation with the name *rule* beside rules"));
@@ -96,13 +96,13 @@ impl BoundRules<'_> {
         // conditions are required of the table's owner, not of the user.
         if let Some(rule) = self.rules_of(&product.stmt).into_iter().find(|rule| rule.instead && rule.qualified) {
             let inner = self.privileges_of(&product.stmt, &parameters)?;
-            perms = difference(outer, &inner, rule.relation);
+            perms = remaining_privileges(outer, &inner, rule.relation);
             outer = inner;
         }
         for (at, owner) in rule_relations.iter().enumerate() {
             let inner =
                 chain.get(at + 1).map(|inner| self.privileges_of(inner, &parameters)).transpose()?.unwrap_or_default();
-            let (count, own_perms) = (outer.len(), difference(outer, &inner, *owner));
+            let (count, own_perms) = (outer.len(), remaining_privileges(outer, &inner, *owner));
             if own_perms.len() + inner.len() != count {
                 return Err(not_yet("a statement that reads a table with the name of a WITH query of its rule"));
             }
@@ -110,7 +110,8 @@ impl BoundRules<'_> {
             outer = inner;
         }
         if rule_relations.last() != Some(&0) {
-            perms = [self.privileges_of(original, &parameters)?, self.of_omitted_actions(original), perms].concat();
+            perms =
+                [self.privileges_of(original, &parameters)?, self.omitted_action_privileges(original), perms].concat();
         }
         query.perms = perms;
         rule_relations.retain(|relation| *relation != 0);
@@ -118,21 +119,21 @@ impl BoundRules<'_> {
         let ends = self.relations.keys().copied().skip(1).chain([usize::MAX]);
         let texts = self.relations.iter().zip(ends).map(|((start, relation), end)| (*relation, *start..end));
         let conditions = texts.filter(|(relation, _)| Some(*relation) == written).collect();
-        Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
+        Ok(StatementOrigin::Rules { rule_relations, offset: self.offset, conditions })
     }
 
     /// If `statement` is a rule's action, returns the oid of that rule's table or view. Returns 0 for the user's own
     /// statement.
     fn rule_relation(&self, statement: &Node) -> u32 {
-        let location = WriteParts::of(statement).and_then(|write| usize::try_from(write.table.location).ok());
+        let location = WriteParts::from_node(statement).and_then(|write| usize::try_from(write.table.location).ok());
         self.relations.range(..=location.unwrap_or(0)).next_back().map_or(0, |(_, relation)| *relation)
     }
 
     /// The rules that a statement fires.
     pub(super) fn rules_of(&self, statement: &Node) -> Vec<&rupg_catalog::Rule> {
-        let runtime = Runtime::naming(&self.session_snapshot, &self.names);
-        let fired =
-            WriteParts::of(statement).and_then(|write| Some((relation_oid(&runtime, write.table)?, write.event)));
+        let runtime = Runtime::for_analysis(&self.session_snapshot, &self.names);
+        let fired = WriteParts::from_node(statement)
+            .and_then(|write| Some((relation_oid(&runtime, write.table)?, write.event)));
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
     }
 
@@ -150,12 +151,14 @@ impl BoundRules<'_> {
     /// Returns the privileges needed by rule actions that are an UPDATE or DELETE without WHERE and that fire further
     /// rules. Such an action may be missing from the rewritten statements, but its privileges must still be
     /// checked.
-    fn of_omitted_actions(&self, original: &Node) -> Vec<PermInfo> {
+    fn omitted_action_privileges(&self, original: &Node) -> Vec<PermInfo> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {
             let (true, Some(create)) = (seen.insert(rule.oid), self.definitions.get(&rule.oid)) else { continue };
             for action in create.actions.iter().flatten() {
-                let Some(write) = WriteParts::of(action).filter(|write| write.is_unconditional) else { continue };
+                let Some(write) = WriteParts::from_node(action).filter(|write| write.is_unconditional) else {
+                    continue;
+                };
                 let fired = self.rules_of(action);
                 perms.extend(fired.first().map(|inner| PermInfo {
                     relid: inner.relation,

@@ -12,27 +12,27 @@ use rupg_sql::nodes::{
     Alias, ColumnRef, List, Node, RangeSubselect, ResTarget, ReturningClause, SelectStmt, SubLink, SubLinkType,
 };
 
-use super::{rule_actions::ProductQuery, rules::BoundRules};
+use super::{rule_actions::ProductQuery, rules::RuleRewriter};
 use crate::{
-    compat::{rules::rule_returning::Write, source::scope::is_star},
+    compat::{rules::rule_returning::WriteParts, source::scope::is_star},
     parse::{parsed::not_yet, walk::each_node},
 };
 
 /// A RETURNING clause that was taken from a statement.
-pub(crate) struct MovedClause {
+pub(crate) struct MovedReturning {
     /// The source location of the target of the action that gets the clause.
-    action: i32,
+    action_location: i32,
     /// The clause for that action.
     clause: ReturningClause,
     /// The clause's items as a query over the statement's target. It has their types and the privileges they need.
-    reading: Query,
+    privilege_query: Query,
 }
 
-fn select(targets: List, from: List) -> Node {
+fn make_select(targets: List, from: List) -> Node {
     Node::SelectStmt(Box::new(SelectStmt { targetList: targets, fromClause: from, ..SelectStmt::default() }))
 }
 
-fn target(name: &str, value: Option<Node>) -> Option<Node> {
+fn res_target(name: &str, value: Option<Node>) -> Option<Node> {
     Some(Node::ResTarget(Box::new(ResTarget {
         name: Some(name.into()),
         val: value,
@@ -41,15 +41,15 @@ fn target(name: &str, value: Option<Node>) -> Option<Node> {
     })))
 }
 
-impl BoundRules<'_> {
+impl RuleRewriter<'_> {
     /// Takes the RETURNING clause from a write for which a rule has a list. Fails with 0A000 for a subquery or a
     /// composite's `.*` in the clause, and with 42P17 if the list does not have an item for each column.
-    pub(crate) fn take_returning(&self, statement: &mut Node, parameters: &Params) -> Result<Option<MovedClause>> {
+    pub(crate) fn take_returning(&self, statement: &mut Node, parameters: &Params) -> Result<Option<MovedReturning>> {
         let rules = self.rules_of(statement);
         let found = rules
             .iter()
             .find_map(|rule| Some((self.names.catalog().relation(rule.relation)?, self.returning.get(&rule.oid)?)));
-        let (Some((relation, list)), Some(write)) = (found, Write::of(statement)) else { return Ok(None) };
+        let (Some((relation, list)), Some(write)) = (found, WriteParts::from_node(statement)) else { return Ok(None) };
         let Some(clause) = write.returning.take() else { return Ok(None) };
         let columns =
             Vec::from_iter(relation.columns.iter().filter(|column| !column.dropped).map(|column| column.name.as_str()));
@@ -62,26 +62,28 @@ impl BoundRules<'_> {
             ));
         }
         // This analysis also ensures that every name in the clause is one of the target's, not of the action's tables.
-        let reading = select(clause.exprs.clone(), vec![Some(Node::RangeVar(Box::new(write.table.clone())))]);
+        let reading = make_select(clause.exprs.clone(), vec![Some(Node::RangeVar(Box::new(write.table.clone())))]);
         let reading = self.analyse(|runtime| rupg_analyze::analyze(&reading, runtime, parameters))?;
         let name = write.table.alias.as_ref().map_or(&write.table.relname, |alias| &alias.aliasname).clone();
         let word = |name: &str| Some(Node::String(name.into()));
         let alias = Alias { aliasname: name, colnames: columns.iter().map(|name| word(name)).collect() };
         let row = RangeSubselect {
             lateral: false,
-            subquery: Some(select(list.items.clone(), Vec::new())),
+            subquery: Some(make_select(list.items.clone(), Vec::new())),
             alias: Some(Box::new(alias)),
         };
         let over_row = |name: &str, value: Node| {
-            let subselect =
-                select(vec![target(name, Some(value))], vec![Some(Node::RangeSubselect(Box::new(row.clone())))]);
+            let subselect = make_select(
+                vec![res_target(name, Some(value))],
+                vec![Some(Node::RangeSubselect(Box::new(row.clone())))],
+            );
             let link = SubLink {
                 subLinkType: SubLinkType::EXPR_SUBLINK,
                 subselect: Some(subselect),
                 location: -1,
                 ..SubLink::default()
             };
-            target(name, Some(Node::SubLink(Box::new(link))))
+            res_target(name, Some(Node::SubLink(Box::new(link))))
         };
         let mut exprs = List::new();
         for item in clause.exprs.into_iter().flatten() {
@@ -97,17 +99,22 @@ impl BoundRules<'_> {
                 _ => exprs.push(over_row(&name.unwrap_or_else(|| figure_colname(Some(&value))), value)),
             }
         }
-        Ok(Some(MovedClause { action: list.action, clause: ReturningClause { options: List::new(), exprs }, reading }))
+        Ok(Some(MovedReturning {
+            action_location: list.action,
+            clause: ReturningClause { options: List::new(), exprs },
+            privilege_query: reading,
+        }))
     }
 }
 
-impl MovedClause {
+impl MovedReturning {
     /// Gives the clause to its action. Fails with 0A000 if other rules have replaced that action, or if it is another
     /// kind of write than the statement.
     pub(crate) fn attach(&self, products: &mut [ProductQuery]) -> Result<()> {
         let main = products.iter_mut().find(|product| product.sets_tag);
-        let write =
-            main.and_then(|product| Write::of(&mut product.stmt)).filter(|write| write.table.location == self.action);
+        let write = main
+            .and_then(|product| WriteParts::from_node(&mut product.stmt))
+            .filter(|write| write.table.location == self.action_location);
         let write = write.ok_or_else(|| not_yet("RETURNING through several rules, or from another kind of write"))?;
         *write.returning = Some(Box::new(self.clause.clone()));
         Ok(())
@@ -115,11 +122,11 @@ impl MovedClause {
 
     /// Requires the clause's privileges of the user, for the analysed action. Fails with 42P17 if the rule's list gives
     /// other types than its relation has.
-    pub(crate) fn complete(&self, action: &mut Query) -> Result<()> {
-        action.perms.extend(self.reading.perms.iter().cloned());
+    pub(crate) fn add_privileges(&self, action: &mut Query) -> Result<()> {
+        action.perms.extend(self.privilege_query.perms.iter().cloned());
         let returned = action.write.as_ref().and_then(|write| write.returning.as_ref());
         let returned = returned.into_iter().flat_map(|list| &list.targets);
-        if returned.map(|item| item.expr.ty).eq(self.reading.targets.iter().map(|item| item.expr.ty)) {
+        if returned.map(|item| item.expr.ty).eq(self.privilege_query.targets.iter().map(|item| item.expr.ty)) {
             return Ok(());
         }
         let message = "RETURNING list's entries have different types from the columns of the rule's relation";

@@ -27,7 +27,7 @@ use crate::{
 const MIN_OFFSET: usize = 1 << 16;
 
 /// Applies the rewrite rules (CREATE RULE) to one statement, and analyses the statements that result.
-pub(crate) struct BoundRules<'a> {
+pub(crate) struct RuleRewriter<'a> {
     statement: &'a str,
     /// A copy of the analyser's catalog in which all source locations in rules are at least `offset`. This
     /// distinguishes the nodes of a rule from those of the user's statement.
@@ -44,7 +44,7 @@ pub(crate) struct BoundRules<'a> {
     pub(super) returning: BTreeMap<u32, ReturningList>,
 }
 
-impl<'a> BoundRules<'a> {
+impl<'a> RuleRewriter<'a> {
     pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
@@ -60,12 +60,12 @@ impl<'a> BoundRules<'a> {
                 definitions.insert(rule.oid, *definition);
             }
             let tokens = Tokens::new(&text);
-            let head = &text[..tokens.span(0..tokens.until(0, &["do"])).end];
+            let head = &text[..tokens.span(0..tokens.scan_until(0, &["do"])).end];
             let text = format!("{head} DO {} NOTHING", if instead { "INSTEAD" } else { "ALSO" });
             let moved = NewRule { name, relation, event, instead, qualified, text, path };
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
-        Ok(BoundRules {
+        Ok(RuleRewriter {
             statement,
             names,
             offset,
@@ -83,7 +83,7 @@ impl<'a> BoundRules<'a> {
     pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
-            let query = analyse(&Runtime::naming(&self.session_snapshot, &names));
+            let query = analyse(&Runtime::for_analysis(&self.session_snapshot, &names));
             let strangers = query
                 .as_ref()
                 .map_or_else(|_| Ok(self.routines_only_in_rules()), |query| self.misresolved_names(query))?;
@@ -103,9 +103,9 @@ impl<'a> BoundRules<'a> {
     /// Finds the names in rule actions that `query` resolved to the wrong function or operator, such as an overload
     /// created after the rule. Returns the object ids of those functions and operators.
     fn misresolved_names(&self, query: &Query) -> Result<BTreeSet<u32>> {
-        let runtime = Runtime::naming(&self.session_snapshot, &self.names);
+        let runtime = Runtime::for_analysis(&self.session_snapshot, &self.names);
         let mut collector = ReferenceCollector::new(&runtime, self.names.catalog());
-        collector.query(query, &[]);
+        collector.visit_query(query, &[]);
         let (found, bound) = (collector.finish(), aliases::ids(&self.texts));
         let calls = found.functions.iter().filter_map(|(location, oid)| Some((*location, object_of(*oid)?)));
         let uses = calls.chain(found.operators.iter().filter_map(|(location, id)| Some(((*location)?, *id))));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rupg_sql::nodes::{ColumnRef, List, Node, RangeVar, SelectStmt, TypeName, WindowDef, WithClause};
 
-use crate::parse::in_lists::children;
+use crate::parse::in_lists::push_children;
 
 /// The places in a statement or expression that name something. The integers are byte offsets into the text.
 #[derive(Default)]
@@ -34,26 +34,26 @@ pub(super) struct NameLocations {
     pub keywords: Vec<i32>,
     pub has_subquery: bool,
     /// The names of the WITH queries in scope.
-    queries: Vec<String>,
+    cte_names: Vec<String>,
     /// The target table of the INSERT, UPDATE or DELETE being visited. `None` inside a subquery.
     target: Option<Box<RangeVar>>,
 }
 
 impl NameLocations {
-    pub(super) fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> NameLocations {
+    pub(super) fn from_nodes<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> NameLocations {
         let mut sites = NameLocations::default();
-        nodes.into_iter().for_each(|node| sites.node(&mut node.clone()));
+        nodes.into_iter().for_each(|node| sites.visit_node(&mut node.clone()));
         sites
     }
 
-    fn nodes<'a>(&mut self, nodes: impl IntoIterator<Item = &'a mut Option<Node>>) {
-        nodes.into_iter().filter_map(Option::take).for_each(|mut node| self.node(&mut node));
+    fn visit_nodes<'a>(&mut self, nodes: impl IntoIterator<Item = &'a mut Option<Node>>) {
+        nodes.into_iter().filter_map(Option::take).for_each(|mut node| self.visit_node(&mut node));
     }
 
     /// Records where a parse node and its descendants name objects or columns. Handled parts are removed from the tree,
-    /// so that the recursion through [`children`] does not visit them again.
-    fn node(&mut self, node: &mut Node) {
-        let (outer, mut rest) = (self.queries.len(), Vec::new());
+    /// so that the recursion through [`push_children`] does not visit them again.
+    fn visit_node(&mut self, node: &mut Node) {
+        let (outer, mut rest) = (self.cte_names.len(), Vec::new());
         let target = match &*node {
             Node::InsertStmt(insert) => insert.relation.clone(),
             Node::UpdateStmt(update) => update.relation.clone(),
@@ -62,24 +62,24 @@ impl NameLocations {
             _ => self.target.clone(),
         };
         let outer_target = std::mem::replace(&mut self.target, target);
-        self.expression(node);
-        self.query(node);
-        self.definition(node);
-        children(node, &mut rest);
-        rest.into_iter().for_each(|inner| self.node(inner));
-        self.queries.truncate(outer);
+        self.visit_expression(node);
+        self.visit_query(node);
+        self.visit_definition(node);
+        push_children(node, &mut rest);
+        rest.into_iter().for_each(|inner| self.visit_node(inner));
+        self.cte_names.truncate(outer);
         self.target = outer_target;
     }
 
-    fn type_name(&mut self, name: Option<&TypeName>) {
+    fn record_type_name(&mut self, name: Option<&TypeName>) {
         self.types.extend(name.cloned());
     }
 
-    fn frame(&mut self, window: &mut WindowDef) {
-        self.nodes([&mut window.startOffset, &mut window.endOffset]);
+    fn visit_window_frame(&mut self, window: &mut WindowDef) {
+        self.visit_nodes([&mut window.startOffset, &mut window.endOffset]);
     }
 
-    fn expression(&mut self, node: &mut Node) {
+    fn visit_expression(&mut self, node: &mut Node) {
         match node {
             Node::ColumnRef(column) => {
                 self.write_targets.extend(self.target.as_deref().map(|table| (column.location, table.clone())));
@@ -93,11 +93,11 @@ impl NameLocations {
             }
             Node::FuncCall(call) => {
                 self.calls.push(call.location);
-                call.over.iter_mut().for_each(|window| self.frame(window));
+                call.over.iter_mut().for_each(|window| self.visit_window_frame(window));
             }
-            Node::WindowDef(window) => self.frame(window),
+            Node::WindowDef(window) => self.visit_window_frame(window),
             Node::TypeCast(cast) => {
-                self.type_name(cast.typeName.as_deref());
+                self.record_type_name(cast.typeName.as_deref());
                 let constant = match &cast.arg {
                     Some(Node::ColumnRef(_) | Node::TypeCast(_)) => return,
                     Some(Node::A_Const(constant)) => Some(constant.location),
@@ -105,41 +105,41 @@ impl NameLocations {
                 };
                 self.casts.extend(cast.typeName.as_deref().map(|name| (name.clone(), constant)));
             }
-            Node::XmlExpr(xml) => self.nodes(xml.named_args.iter_mut().chain(&mut xml.args)),
+            Node::XmlExpr(xml) => self.visit_nodes(xml.named_args.iter_mut().chain(&mut xml.args)),
             Node::XmlSerialize(xml) => {
-                self.type_name(xml.typeName.as_deref());
-                self.nodes([&mut xml.expr]);
+                self.record_type_name(xml.typeName.as_deref());
+                self.visit_nodes([&mut xml.expr]);
             }
-            Node::ResTarget(target) => self.nodes(&mut target.indirection),
-            Node::IndexElem(key) => self.nodes([&mut key.expr]),
+            Node::ResTarget(target) => self.visit_nodes(&mut target.indirection),
+            Node::IndexElem(key) => self.visit_nodes([&mut key.expr]),
             _ => {}
         }
     }
 
-    fn with(&mut self, clause: Option<Box<WithClause>>) {
+    fn visit_with_clause(&mut self, clause: Option<Box<WithClause>>) {
         let Some(mut clause) = clause else { return };
         let name = |query: &Node| match query {
             Node::CommonTableExpr(query) => query.ctename.as_deref().map(str::to_owned),
             _ => None,
         };
         if clause.recursive {
-            self.queries.extend(clause.ctes.iter().flatten().filter_map(name));
+            self.cte_names.extend(clause.ctes.iter().flatten().filter_map(name));
         }
         for query in clause.ctes.iter_mut().flatten() {
-            self.node(query);
-            self.queries.extend(name(query));
+            self.visit_node(query);
+            self.cte_names.extend(name(query));
         }
     }
 
-    fn select(&mut self, select: &mut SelectStmt) {
-        self.with(select.withClause.take());
+    fn visit_select(&mut self, select: &mut SelectStmt) {
+        self.visit_with_clause(select.withClause.take());
         for operand in [select.larg.take(), select.rarg.take()].into_iter().flatten() {
-            self.node(&mut Node::SelectStmt(operand));
+            self.visit_node(&mut Node::SelectStmt(operand));
         }
-        self.results(&select.targetList);
+        self.record_unnamed_targets(&select.targetList);
     }
 
-    fn results(&mut self, list: &List) {
+    fn record_unnamed_targets(&mut self, list: &List) {
         self.targets.extend(list.iter().flatten().filter_map(|target| match target {
             Node::ResTarget(target) if target.name.is_none() => Some((target.location, target.val.clone()?)),
             _ => None,
@@ -156,23 +156,23 @@ impl NameLocations {
         }));
     }
 
-    fn query(&mut self, node: &mut Node) {
+    fn visit_query(&mut self, node: &mut Node) {
         match node {
             Node::RangeVar(relation) => {
-                let is_query = self.queries.iter().any(|name| Some(name.as_str()) == relation.relname.as_deref());
+                let is_query = self.cte_names.iter().any(|name| Some(name.as_str()) == relation.relname.as_deref());
                 if relation.schemaname.is_some() || !is_query {
                     self.relations.push(RangeVar::clone(relation));
                     self.from_tables.push(RangeVar::clone(relation));
                 }
             }
-            Node::RangeFunction(function) => self.nodes(&mut function.coldeflist),
+            Node::RangeFunction(function) => self.visit_nodes(&mut function.coldeflist),
             Node::RangeTableSample(sample) => {
-                self.nodes(sample.args.iter_mut().chain([&mut sample.relation, &mut sample.repeatable]));
+                self.visit_nodes(sample.args.iter_mut().chain([&mut sample.relation, &mut sample.repeatable]));
             }
-            Node::SelectStmt(select) => self.select(select),
+            Node::SelectStmt(select) => self.visit_select(select),
             Node::InsertStmt(insert) => {
-                self.with(insert.withClause.take());
-                insert.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
+                self.visit_with_clause(insert.withClause.take());
+                insert.returningClause.iter().for_each(|clause| self.record_unnamed_targets(&clause.exprs));
                 self.record_write_target(insert.relation.as_deref(), &insert.cols);
                 let Some(conflict) = &mut insert.onConflictClause else { return };
                 self.record_write_target(insert.relation.as_deref(), &conflict.targetList);
@@ -180,20 +180,20 @@ impl NameLocations {
                 self.record_write_target(insert.relation.as_deref(), &arbiter.indexElems);
                 let by_name = insert.relation.as_deref().filter(|_| arbiter.conname.is_some());
                 self.arbiters.extend(by_name.map(|table| (table.clone(), arbiter.location)));
-                self.nodes(arbiter.indexElems.iter_mut().chain([&mut arbiter.whereClause]));
+                self.visit_nodes(arbiter.indexElems.iter_mut().chain([&mut arbiter.whereClause]));
             }
             Node::UpdateStmt(update) => {
-                self.with(update.withClause.take());
-                update.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
+                self.visit_with_clause(update.withClause.take());
+                update.returningClause.iter().for_each(|clause| self.record_unnamed_targets(&clause.exprs));
                 self.record_write_target(update.relation.as_deref(), &update.targetList);
             }
             Node::DeleteStmt(delete) => {
-                self.with(delete.withClause.take());
-                delete.returningClause.iter().for_each(|clause| self.results(&clause.exprs));
+                self.visit_with_clause(delete.withClause.take());
+                delete.returningClause.iter().for_each(|clause| self.record_unnamed_targets(&clause.exprs));
                 self.relations.extend(delete.relation.as_deref().cloned());
             }
             Node::MergeStmt(merge) => {
-                self.with(merge.withClause.take());
+                self.visit_with_clause(merge.withClause.take());
                 for clause in merge.mergeWhenClauses.iter().flatten() {
                     if let Node::MergeWhenClause(clause) = clause {
                         self.record_write_target(merge.relation.as_deref(), &clause.targetList);
@@ -205,37 +205,37 @@ impl NameLocations {
     }
 
     /// Records the names that a DDL statement refers to, except the name of the object that it defines.
-    fn definition(&mut self, node: &mut Node) {
+    fn visit_definition(&mut self, node: &mut Node) {
         match node {
-            Node::ViewStmt(view) => self.nodes([&mut view.query]),
+            Node::ViewStmt(view) => self.visit_nodes([&mut view.query]),
             Node::RuleStmt(rule) => {
                 self.relations.extend(rule.relation.as_deref().cloned());
-                self.nodes(rule.actions.iter_mut().chain([&mut rule.whereClause]));
+                self.visit_nodes(rule.actions.iter_mut().chain([&mut rule.whereClause]));
             }
             Node::CreateTrigStmt(trigger) => {
                 self.relations
                     .extend(trigger.relation.iter().chain(&trigger.constrrel).map(|relation| (**relation).clone()));
-                self.nodes([&mut trigger.whenClause]);
+                self.visit_nodes([&mut trigger.whenClause]);
             }
             Node::CreateFunctionStmt(function) => {
-                self.type_name(function.returnType.as_deref());
-                self.nodes(function.parameters.iter_mut().chain([&mut function.sql_body]));
+                self.record_type_name(function.returnType.as_deref());
+                self.visit_nodes(function.parameters.iter_mut().chain([&mut function.sql_body]));
             }
             Node::FunctionParameter(parameter) => {
-                self.type_name(parameter.argType.as_deref());
-                self.nodes([&mut parameter.defexpr]);
+                self.record_type_name(parameter.argType.as_deref());
+                self.visit_nodes([&mut parameter.defexpr]);
             }
-            Node::ReturnStmt(body) => self.nodes([&mut body.returnval]),
+            Node::ReturnStmt(body) => self.visit_nodes([&mut body.returnval]),
             Node::CreateDomainStmt(domain) => {
-                self.type_name(domain.typeName.as_deref());
-                self.nodes(&mut domain.constraints);
+                self.record_type_name(domain.typeName.as_deref());
+                self.visit_nodes(&mut domain.constraints);
             }
-            Node::Constraint(constraint) => self.nodes([&mut constraint.raw_expr]),
-            Node::CompositeTypeStmt(composite) => self.nodes(&mut composite.coldeflist),
-            Node::ColumnDef(column) => self.type_name(column.typeName.as_deref()),
-            Node::AlterTableStmt(alter) => self.nodes(&mut alter.cmds),
-            Node::AlterTableCmd(command) => self.nodes([&mut command.def]),
-            Node::DefineStmt(aggregate) => self.nodes(&mut aggregate.args),
+            Node::Constraint(constraint) => self.visit_nodes([&mut constraint.raw_expr]),
+            Node::CompositeTypeStmt(composite) => self.visit_nodes(&mut composite.coldeflist),
+            Node::ColumnDef(column) => self.record_type_name(column.typeName.as_deref()),
+            Node::AlterTableStmt(alter) => self.visit_nodes(&mut alter.cmds),
+            Node::AlterTableCmd(command) => self.visit_nodes([&mut command.def]),
+            Node::DefineStmt(aggregate) => self.visit_nodes(&mut aggregate.args),
             _ => {}
         }
     }

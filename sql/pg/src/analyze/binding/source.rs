@@ -61,29 +61,29 @@ struct Token {
 }
 
 /// A tokenized SQL text, with the edits to apply to it. Tokens are addressed by their index.
-pub(crate) struct Source<'a> {
+pub(crate) struct SourceEditor<'a> {
     text: &'a str,
     tokens: Vec<Token>,
     /// The replacement text for each byte range. An empty range is an insertion.
     edits: BTreeMap<(usize, usize), String>,
 }
 
-impl<'a> Source<'a> {
+impl<'a> SourceEditor<'a> {
     pub(crate) fn new(text: &'a str) -> Result<Self> {
         let (mut lexer, mut tokens) = (Tokens::new(text), Vec::new());
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
             let word = token.text().map_or_else(|| text[token.start..token.end].to_ascii_lowercase(), str::to_owned);
             tokens.push(Token { bytes: token.start..token.end, kind: token.kind, word });
         }
-        Ok(Source { text, tokens, edits: BTreeMap::new() })
+        Ok(SourceEditor { text, tokens, edits: BTreeMap::new() })
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(super) fn token_count(&self) -> usize {
         self.tokens.len()
     }
 
     /// Returns the index of the token that begins at a parse node's location (a byte offset).
-    pub(super) fn at(&self, location: impl TryInto<usize>) -> Option<usize> {
+    pub(super) fn token_index(&self, location: impl TryInto<usize>) -> Option<usize> {
         self.tokens.binary_search_by_key(&location.try_into().ok()?, |token| token.bytes.start).ok()
     }
 
@@ -93,7 +93,7 @@ impl<'a> Source<'a> {
     }
 
     /// Returns true if token `at` is this unquoted keyword or punctuation.
-    pub(super) fn is(&self, at: usize, word: &str) -> bool {
+    pub(super) fn is_keyword(&self, at: usize, word: &str) -> bool {
         self.tokens.get(at).is_some_and(|token| self.text[token.bytes.clone()].eq_ignore_ascii_case(word))
     }
 
@@ -103,24 +103,26 @@ impl<'a> Source<'a> {
 
     /// The last token of the dotted name that begins at `first`.
     pub(super) fn name_end(&self, first: usize) -> usize {
-        (first..).step_by(2).find(|at| !self.is(at + 1, ".")).unwrap_or(first)
+        (first..).step_by(2).find(|at| !self.is_keyword(at + 1, ".")).unwrap_or(first)
     }
 
     /// The parenthesis that closes the one at `open`; `None` for another token.
-    pub(super) fn closing(&self, open: usize) -> Option<usize> {
+    pub(super) fn closing_paren(&self, open: usize) -> Option<usize> {
         let mut depth = 0;
         let mut is_closed = |at: &usize| {
-            depth += i32::from(self.is(*at, "(")) - i32::from(self.is(*at, ")"));
+            depth += i32::from(self.is_keyword(*at, "(")) - i32::from(self.is_keyword(*at, ")"));
             depth <= 0
         };
-        (open..self.count()).find(&mut is_closed).filter(|at| *at > open)
+        (open..self.token_count()).find(&mut is_closed).filter(|at| *at > open)
     }
 
     /// Returns the last token of the expression that starts at `first`. Nodes have no end location, so this finds the
     /// shortest text that parses to the same tree.
     pub(super) fn expression_end(&self, first: usize, expression: &Node) -> Option<usize> {
-        let skip =
-            |at: usize| Some(self.closing(at).unwrap_or(at)).filter(|last| *last < self.count() && !self.is(at, ")"));
+        let skip = |at: usize| {
+            Some(self.closing_paren(at).unwrap_or(at))
+                .filter(|last| *last < self.token_count() && !self.is_keyword(at, ")"))
+        };
         std::iter::successors(skip(first), |at| skip(at + 1)).find(|last| {
             let tree = parse_tree(&format!("SELECT {}", self.slice(first, *last))).ok();
             tree.as_ref().and_then(first_target).is_some_and(|found| found.equal(expression))
@@ -128,27 +130,27 @@ impl<'a> Source<'a> {
     }
 
     /// Returns the first byte of the text from which an expression was parsed, and the byte after its last.
-    pub(crate) fn extent(&self, expression: &Node) -> Option<(usize, usize)> {
+    pub(crate) fn expression_span(&self, expression: &Node) -> Option<(usize, usize)> {
         let mut leftmost = usize::MAX;
         each_node(&mut expression.clone(), &mut |part| leftmost = leftmost.min(location(part).unwrap_or(usize::MAX)));
         // The expression may begin with parentheses, which have no node.
-        let before = |at: &usize| at.checked_sub(1).filter(|at| self.is(*at, "("));
-        let mut starts = std::iter::successors(self.at(leftmost), before);
-        starts.find_map(|first| self.bytes(first, self.expression_end(first, expression)?))
+        let before = |at: &usize| at.checked_sub(1).filter(|at| self.is_keyword(*at, "("));
+        let mut starts = std::iter::successors(self.token_index(leftmost), before);
+        starts.find_map(|first| self.byte_span(first, self.expression_end(first, expression)?))
     }
 
-    fn bytes(&self, first: usize, last: usize) -> Option<(usize, usize)> {
+    fn byte_span(&self, first: usize, last: usize) -> Option<(usize, usize)> {
         Some((self.tokens.get(first)?.bytes.start, self.tokens.get(last)?.bytes.end))
     }
 
     /// The text from one token to another, both included.
     pub(super) fn slice(&self, first: usize, last: usize) -> &'a str {
-        self.bytes(first, last).and_then(|(start, end)| self.text.get(start..end)).unwrap_or_default()
+        self.byte_span(first, last).and_then(|(start, end)| self.text.get(start..end)).unwrap_or_default()
     }
 
     /// Replaces the tokens from `first` to `last`.
     pub(super) fn replace(&mut self, first: usize, last: usize, new: &str) {
-        let Some((start, end)) = self.bytes(first, last).filter(|_| self.slice(first, last) != new) else { return };
+        let Some((start, end)) = self.byte_span(first, last).filter(|_| self.slice(first, last) != new) else { return };
         // Add a space on each side where the new text would otherwise run into a neighbouring word.
         let is_letter = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '"');
         let [before, behind] = [self.text[..start].ends_with(is_letter), self.text[end..].starts_with(is_letter)]
@@ -157,8 +159,8 @@ impl<'a> Source<'a> {
     }
 
     /// Inserts the text `new` after token `at`. Does nothing if `new` is already between that token and the next one.
-    pub(super) fn append(&mut self, at: usize, new: &str) {
-        let Some((_, end)) = self.bytes(at, at) else { return };
+    pub(super) fn insert_after(&mut self, at: usize, new: &str) {
+        let Some((_, end)) = self.byte_span(at, at) else { return };
         let gap = &self.text[end..self.tokens.get(at + 1).map_or(self.text.len(), |next| next.bytes.start)];
         let inserted = self.edits.entry((end, end)).or_default();
         if !gap.contains(new.trim()) && !inserted.contains(new) {

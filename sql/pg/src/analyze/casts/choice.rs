@@ -11,27 +11,27 @@ use rupg_types::oid::UNKNOWN;
 
 use super::{
     context_of,
-    sites::{Call, Rule},
+    sites::{CallName, CoercionRule},
 };
 use crate::{compat::version::pg15, oids::PG_CATALOG, parse::parsed::not_yet};
 
 /// The use of a user-defined cast for one operand.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Conversion<'a> {
+pub(super) struct OperandCast<'a> {
     pub cast: &'a Cast,
     /// The operand is an array, and the cast converts its elements.
     pub is_array: bool,
 }
 
-impl Conversion<'_> {
+impl OperandCast<'_> {
     /// Returns the type of the converted operand.
-    pub(super) fn result(self) -> u32 {
+    pub(super) fn result_type(self) -> u32 {
         if self.is_array { types::array_of(self.cast.target) } else { self.cast.target }
     }
 }
 
 /// The conversion of each operand; `None` where no user-defined cast applies.
-pub(super) type Conversions<'a> = Vec<Option<Conversion<'a>>>;
+pub(super) type OperandCasts<'a> = Vec<Option<OperandCast<'a>>>;
 
 /// The user-defined casts, with the environment in which functions and operators are looked up.
 pub(super) struct CastResolver<'a> {
@@ -40,7 +40,7 @@ pub(super) struct CastResolver<'a> {
 }
 
 /// Returns the parameter types that the arguments of a call meet, or `None` if the function cannot take them.
-fn parameters(function: &ProcRow, count: usize, names: &[String], is_variadic: bool) -> Option<Vec<u32>> {
+fn parameter_types(function: &ProcRow, count: usize, names: &[String], is_variadic: bool) -> Option<Vec<u32>> {
     let declared = function.argtypes;
     if function.variadic != 0 && !is_variadic && names.is_empty() && count >= declared.len() {
         let fixed = declared.iter().copied().take(declared.len().saturating_sub(1));
@@ -71,7 +71,7 @@ fn keep_best(overloads: &mut Vec<&[u32]>, arguments: &[u32], is_good: impl Fn(u3
 
 /// Keeps the overloads that suit the untyped arguments: they take a string there if any overload does, and a preferred
 /// type if any of that category does. Keeps all if the categories conflict, or if none would remain.
-fn keep_fitting_literals(overloads: &mut Vec<&[u32]>, arguments: &[u32]) {
+fn filter_by_unknown_arguments(overloads: &mut Vec<&[u32]>, arguments: &[u32]) {
     let mut kept_overloads = overloads.clone();
     for at in (0..arguments.len()).filter(|at| arguments[*at] == UNKNOWN) {
         let kinds = BTreeSet::from_iter(overloads.iter().map(|overload| types::category_preferred(overload[at])));
@@ -85,7 +85,7 @@ fn keep_fitting_literals(overloads: &mut Vec<&[u32]>, arguments: &[u32]) {
     }
 }
 
-fn ambiguous(call: &Call, arguments: &[u32], is_operator: bool) -> Error {
+fn ambiguous_call_error(call: &CallName, arguments: &[u32], is_operator: bool) -> Error {
     let (name, names) =
         (call.name.join("."), Vec::from_iter(arguments.iter().map(|argument_type| types::name(*argument_type))));
     let (message, noun) = match &names[..] {
@@ -99,15 +99,15 @@ fn ambiguous(call: &Call, arguments: &[u32], is_operator: bool) -> Error {
 }
 
 impl<'a> CastResolver<'a> {
-    fn allowed(&self, context: Context) -> impl Iterator<Item = &'a Cast> + use<'a> {
+    fn allowed_casts(&self, context: Context) -> impl Iterator<Item = &'a Cast> + use<'a> {
         self.casts.iter().filter(move |cast| context_of(cast) <= context)
     }
 
-    fn conversion(&self, from: u32, to: u32, context: Context) -> Option<Conversion<'a>> {
+    fn conversion(&self, from: u32, to: u32, context: Context) -> Option<OperandCast<'a>> {
         let between = |from: u32, to: u32, is_array: bool| {
             let pair = (types::base(from), types::base(to));
-            let cast = self.allowed(context).find(|cast| (cast.source, cast.target) == pair)?;
-            Some(Conversion { cast, is_array })
+            let cast = self.allowed_casts(context).find(|cast| (cast.source, cast.target) == pair)?;
+            Some(OperandCast { cast, is_array })
         };
         let element = |array: u32| types::element(types::base(array));
         between(from, to, false).or_else(|| between(element(from), element(to), true))
@@ -115,15 +115,15 @@ impl<'a> CastResolver<'a> {
 
     fn is_target(&self, type_oid: u32, context: Context) -> bool {
         let base = types::base(type_oid);
-        self.allowed(context).any(|cast| [base, types::base(types::element(base))].contains(&cast.target))
+        self.allowed_casts(context).any(|cast| [base, types::base(types::element(base))].contains(&cast.target))
     }
 
     /// Returns false if no cast can apply to a site with this many operands, whatever their types.
-    pub(super) fn may_apply(&self, rule: &Rule, count: usize) -> bool {
-        let mut implicit = self.allowed(Context::Implicit).peekable();
+    pub(super) fn may_apply(&self, rule: &CoercionRule, count: usize) -> bool {
+        let mut implicit = self.allowed_casts(Context::Implicit).peekable();
         match rule {
-            Rule::Target(to, context) => self.is_target(*to, *context),
-            Rule::CommonType => {
+            CoercionRule::Target(to, context) => self.is_target(*to, *context),
+            CoercionRule::CommonType => {
                 count > 1 && implicit.any(|cast| types::category(cast.source) == types::category(cast.target))
             }
             _ => {
@@ -134,21 +134,21 @@ impl<'a> CastResolver<'a> {
     }
 
     /// Returns the conversions of a site's operands. Fails with 42725 if the casts make a call ambiguous.
-    pub(super) fn conversions(&self, rule: &Rule, operands: &[u32]) -> Result<Conversions<'a>> {
+    pub(super) fn conversions(&self, rule: &CoercionRule, operands: &[u32]) -> Result<OperandCasts<'a>> {
         let all_to = |to: u32, context| {
             operands.iter().map(|argument_type| self.conversion(*argument_type, to, context)).collect()
         };
         let overloads = self.overloads(rule, operands.len());
         match (rule, operands) {
-            (Rule::Target(to, context), _) => Ok(all_to(*to, *context)),
-            (Rule::CommonType, _) => Ok(all_to(self.common_type(operands), Context::Implicit)),
-            (Rule::ArrayOperator(call), [left, array]) => {
+            (CoercionRule::Target(to, context), _) => Ok(all_to(*to, *context)),
+            (CoercionRule::CommonType, _) => Ok(all_to(self.common_type(operands), Context::Implicit)),
+            (CoercionRule::ArrayOperator(call), [left, array]) => {
                 let element = if *array == UNKNOWN { UNKNOWN } else { types::element(types::base(*array)) };
                 let mut found = self.resolve(call, &[*left, element], &overloads, true)?;
                 found.iter_mut().skip(1).flatten().for_each(|conversion| conversion.is_array = true);
                 Ok(found)
             }
-            (Rule::Operator(call), [left, others @ ..]) if others.len() > 1 => {
+            (CoercionRule::Operator(call), [left, others @ ..]) if others.len() > 1 => {
                 let pairs = others.iter().map(|right| self.resolve(call, &[*left, *right], &overloads, true));
                 let pairs = pairs.collect::<Result<Vec<_>>>()?;
                 match pairs.iter().all(|pair| pair[0] == pairs[0][0]) {
@@ -156,13 +156,15 @@ impl<'a> CastResolver<'a> {
                     false => Err(not_yet("a comparison with a list whose items need different user-defined casts")),
                 }
             }
-            (Rule::Operator(call) | Rule::ArrayOperator(call), _) => self.resolve(call, operands, &overloads, true),
-            (Rule::Function { call, .. }, _) => self.resolve(call, operands, &overloads, false),
+            (CoercionRule::Operator(call) | CoercionRule::ArrayOperator(call), _) => {
+                self.resolve(call, operands, &overloads, true)
+            }
+            (CoercionRule::Function { call, .. }, _) => self.resolve(call, operands, &overloads, false),
         }
     }
 
     /// Returns whether the arguments can be converted implicitly, by built-in or user-defined casts.
-    fn fit(&self, arguments: &[u32], parameters: &[u32]) -> bool {
+    fn can_coerce_implicitly(&self, arguments: &[u32], parameters: &[u32]) -> bool {
         let converted = |(argument_type, to): (&u32, &u32)| {
             self.conversion(*argument_type, *to, Context::Implicit).map_or(*argument_type, |_| *to)
         };
@@ -177,7 +179,8 @@ impl<'a> CastResolver<'a> {
                 .map(|argument_type| types::base(*argument_type)),
         );
         let wider = |best: u32, next: u32| {
-            let is_wider = self.fit(&[best], &[next]) && !self.fit(&[next], &[best]);
+            let is_wider =
+                self.can_coerce_implicitly(&[best], &[next]) && !self.can_coerce_implicitly(&[next], &[best]);
             if is_wider && !types::category_preferred(best).1 { next } else { best }
         };
         let is_one_category = known_types.windows(2).all(|pair| types::category(pair[0]) == types::category(pair[1]));
@@ -185,8 +188,10 @@ impl<'a> CastResolver<'a> {
     }
 
     /// Returns the parameter types of the visible functions or operators that a site may call.
-    fn overloads(&self, rule: &Rule, count: usize) -> BTreeSet<Vec<u32>> {
-        let (Rule::Operator(call) | Rule::ArrayOperator(call) | Rule::Function { call, .. }) = rule else {
+    fn overloads(&self, rule: &CoercionRule, count: usize) -> BTreeSet<Vec<u32>> {
+        let (CoercionRule::Operator(call) | CoercionRule::ArrayOperator(call) | CoercionRule::Function { call, .. }) =
+            rule
+        else {
             return BTreeSet::new();
         };
         let (schemas, name) = match &call.name[..] {
@@ -194,10 +199,10 @@ impl<'a> CastResolver<'a> {
             [name] => ([self.env.search_path(), vec![PG_CATALOG]].concat(), name),
             [] => return BTreeSet::new(),
         };
-        if let Rule::Function { argument_names, is_variadic, .. } = rule {
+        if let CoercionRule::Function { argument_names, is_variadic, .. } = rule {
             let is_visible = |row: &&ProcRow| schemas.contains(&row.namespace) && !pg15::later_function(row.oid);
             let visible = builtin::procs_named(name).filter(is_visible);
-            return visible.filter_map(|row| parameters(row, count, argument_names, *is_variadic)).collect();
+            return visible.filter_map(|row| parameter_types(row, count, argument_names, *is_variadic)).collect();
         }
         let visible = builtin::operators_named(name).filter(|row| schemas.contains(&row.namespace));
         let operands = visible
@@ -208,12 +213,12 @@ impl<'a> CastResolver<'a> {
     /// Chooses among the overloads of a function or an operator, and returns the conversions that the chosen one needs.
     fn resolve(
         &self,
-        call: &Call,
+        call: &CallName,
         arguments: &[u32],
         overloads: &BTreeSet<Vec<u32>>,
         is_operator: bool,
-    ) -> Result<Conversions<'a>> {
-        let needed = |overload: &[u32]| -> Conversions<'a> {
+    ) -> Result<OperandCasts<'a>> {
+        let needed = |overload: &[u32]| -> OperandCasts<'a> {
             arguments
                 .iter()
                 .zip(overload)
@@ -229,8 +234,9 @@ impl<'a> CastResolver<'a> {
             .map(|argument_type| vec![*argument_type; bases.len()]);
         let is_exact =
             overloads.contains(arguments) || alike.iter().any(|overload| is_operator && overloads.contains(overload));
-        let mut best =
-            Vec::from_iter(overloads.iter().map(Vec::as_slice).filter(|overload| self.fit(arguments, overload)));
+        let mut best = Vec::from_iter(
+            overloads.iter().map(Vec::as_slice).filter(|overload| self.can_coerce_implicitly(arguments, overload)),
+        );
         if is_exact || best.iter().all(|overload| needed(overload).iter().all(Option::is_none)) {
             return Ok(vec![None; arguments.len()]);
         }
@@ -238,13 +244,13 @@ impl<'a> CastResolver<'a> {
         keep_best(&mut best, &bases, |argument_type, to| {
             argument_type == to || types::is_preferred(types::category(argument_type), to)
         });
-        keep_fitting_literals(&mut best, &bases);
+        filter_by_unknown_arguments(&mut best, &bases);
         if let Some(alike) = alike.filter(|_| best.len() > 1) {
-            best.retain(|overload| self.fit(&alike, overload));
+            best.retain(|overload| self.can_coerce_implicitly(&alike, overload));
         }
         match best[..] {
             [only] => Ok(needed(only)),
-            _ => Err(ambiguous(call, arguments, is_operator)),
+            _ => Err(ambiguous_call_error(call, arguments, is_operator)),
         }
     }
 }

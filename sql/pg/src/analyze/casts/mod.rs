@@ -36,7 +36,7 @@ use crate::{
     extensions::base_type,
     oids::{object_of, table_of},
     parse::{
-        parsed::{name_of, not_yet, qualified},
+        parsed::{name_of, not_yet, qualified_name},
         walk::each_own_expr,
     },
     runtime::Runtime,
@@ -55,13 +55,13 @@ const BINARY: u8 = b'b';
 /// string type.
 pub const REPLACES_CONVERSION: &str = "replaces a conversion";
 
-fn invalid(message: &str) -> Error {
+fn invalid_cast_error(message: &str) -> Error {
     Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
 }
 
 fn is_string(type_oid: u32) -> bool {
     // The analyser takes the types of extensions for strings.
-    types::category(type_oid) == types::STRING && base_type::exactly(type_oid).is_none()
+    types::category(type_oid) == types::STRING && base_type::find_by_oid(type_oid).is_none()
 }
 
 fn context_of(cast: &Cast) -> Context {
@@ -80,24 +80,28 @@ fn has_string_side(cast: &Cast) -> bool {
 fn check_function(cast: &Cast) -> Result<()> {
     let row = builtin::proc_by_oid(cast.func).ok_or_else(|| Error::internal("a cast's function has gone"))?;
     Err(match row.argtypes {
-        [] | [_, _, _, _, ..] => invalid("cast function must take one to three arguments"),
+        [] | [_, _, _, _, ..] => invalid_cast_error("cast function must take one to three arguments"),
         [first, ..] if !is_binary_coercible(cast.source, *first) => {
-            invalid("argument of cast function must match or be binary-coercible from source data type")
+            invalid_cast_error("argument of cast function must match or be binary-coercible from source data type")
         }
-        [_, second, ..] if *second != oid::INT4 => invalid("second argument of cast function must be type integer"),
-        [_, _, third] if *third != oid::BOOL => invalid("third argument of cast function must be type boolean"),
-        _ if !is_binary_coercible(row.rettype, cast.target) => {
-            invalid("return data type of cast function must match or be binary-coercible to target data type")
+        [_, second, ..] if *second != oid::INT4 => {
+            invalid_cast_error("second argument of cast function must be type integer")
         }
-        _ if row.kind != b'f' => invalid("cast function must be a normal function"),
-        _ if row.retset => invalid("cast function must not return a set"),
+        [_, _, third] if *third != oid::BOOL => {
+            invalid_cast_error("third argument of cast function must be type boolean")
+        }
+        _ if !is_binary_coercible(row.rettype, cast.target) => invalid_cast_error(
+            "return data type of cast function must match or be binary-coercible to target data type",
+        ),
+        _ if row.kind != b'f' => invalid_cast_error("cast function must be a normal function"),
+        _ if row.retset => invalid_cast_error("cast function must not return a set"),
         [_] => return Ok(()),
         _ => not_yet("a cast function that takes a type modifier"),
     })
 }
 
 /// Validates a cast WITHOUT FUNCTION. Fails with 0A000 unless the values of both types are stored as their text.
-fn check_binary(cast: &Cast) -> Result<()> {
+fn check_binary_coercible(cast: &Cast) -> Result<()> {
     let both = [cast.source, cast.target];
     let [source, target] = both.map(|type_oid| types::row(type_oid).map(|row| (row.len, row.by_val, row.align)));
     let has_kind = |kind: u8| both.iter().any(|type_oid| types::row(*type_oid).is_some_and(|row| row.kind == kind));
@@ -105,23 +109,23 @@ fn check_binary(cast: &Cast) -> Result<()> {
         _ if both.iter().all(|type_oid| matches!(*type_oid, oid::TEXT | oid::VARCHAR | oid::JSON | oid::XML)) => {
             return Ok(());
         }
-        _ if both.iter().any(|type_oid| base_type::exactly(*type_oid).is_some()) => {
+        _ if both.iter().any(|type_oid| base_type::find_by_oid(*type_oid).is_some()) => {
             not_yet("a cast WITHOUT FUNCTION for a type of an extension")
         }
-        _ if source != target => invalid("source and target data types are not physically compatible"),
-        _ if has_kind(b'c') => invalid("composite data types are not binary-compatible"),
-        _ if has_kind(b'e') => invalid("enum data types are not binary-compatible"),
+        _ if source != target => invalid_cast_error("source and target data types are not physically compatible"),
+        _ if has_kind(b'c') => invalid_cast_error("composite data types are not binary-compatible"),
+        _ if has_kind(b'e') => invalid_cast_error("enum data types are not binary-compatible"),
         _ if both.iter().any(|type_oid| types::element(*type_oid) != 0) => {
-            invalid("array data types are not binary-compatible")
+            invalid_cast_error("array data types are not binary-compatible")
         }
-        _ if has_kind(b'd') => invalid("domain data types must not be marked binary-compatible"),
+        _ if has_kind(b'd') => invalid_cast_error("domain data types must not be marked binary-compatible"),
         _ => not_yet("a cast WITHOUT FUNCTION between types other than text, varchar, json and xml"),
     })
 }
 
 /// Fails with 0A000 for a cast that some statements would silently ignore. `others` are the existing casts.
 fn check_supported(cast: &Cast, others: &[Cast]) -> Result<()> {
-    let is_caseless = |type_oid: u32| base_type::exactly(type_oid).is_some_and(|base| base.is_text);
+    let is_caseless = |type_oid: u32| base_type::find_by_oid(type_oid).is_some_and(|base| base.is_text);
     if is_caseless(cast.source) || is_caseless(cast.target) {
         return Err(not_yet("a cast from or to citext"));
     }
@@ -153,7 +157,7 @@ fn check_supported(cast: &Cast, others: &[Cast]) -> Result<()> {
 
 impl AnalyzerCatalog {
     /// Returns the cast with this object id.
-    pub(crate) fn cast(&self, id: u32) -> Option<&Cast> {
+    pub(crate) fn cast_by_id(&self, id: u32) -> Option<&Cast> {
         self.casts.iter().find(|cast| object_of(cast.oid) == Some(id))
     }
 
@@ -164,19 +168,19 @@ impl AnalyzerCatalog {
     /// Returns the `pg_cast` columns of the cast with this object id: the oids of the cast, its source, its target and
     /// its function, and the letters of its context and its method.
     pub fn cast_row(&self, id: u32) -> Option<([u32; 4], [u8; 2])> {
-        self.cast(id).map(|cast| ([cast.oid, cast.source, cast.target, cast.func], [cast.context, cast.method]))
+        self.cast_by_id(id).map(|cast| ([cast.oid, cast.source, cast.target, cast.func], [cast.context, cast.method]))
     }
 
     /// Describes the cast with this object id. A cast has neither a schema nor a name.
     pub(crate) fn cast_object(&self, id: u32) -> Option<Object> {
-        let cast = self.cast(id)?;
+        let cast = self.cast_by_id(id)?;
         let (mut objects, mut tables) = (Vec::new(), Vec::new());
         for used in [cast.source, cast.target, cast.func] {
             objects.extend(object_of(used).filter(|id| !objects.contains(id)));
             tables.extend(table_of(used).filter(|id| !tables.contains(id)));
         }
         let session_snapshot = SessionSnapshot::without_path();
-        let _types = Runtime::naming(&session_snapshot, self);
+        let _types = Runtime::for_analysis(&session_snapshot, self);
         let is_used = [cast.source, cast.target].iter().all(|type_oid| types::base(*type_oid) == *type_oid);
         let others = Vec::from_iter(
             (is_used && cast.func != 0 && has_string_side(cast)).then(|| REPLACES_CONVERSION.to_owned()),
@@ -187,7 +191,7 @@ impl AnalyzerCatalog {
 
     /// Returns the dependencies of the cast with this object id; none for any other object.
     pub(crate) fn cast_dependencies(&self, id: u32) -> Vec<Dependency> {
-        let Some(cast) = self.cast(id) else { return Vec::new() };
+        let Some(cast) = self.cast_by_id(id) else { return Vec::new() };
         let on = |(class, oid)| Dependency {
             dependent: Address::new(PG_CAST, cast.oid),
             referenced: Address::new(class, oid),
@@ -199,17 +203,17 @@ impl AnalyzerCatalog {
 
     /// Returns the names of the source type and the target type of a cast, as written under the search path `schemas`.
     pub fn cast_type_names(&self, id: u32, schemas: &[String]) -> Option<(String, String)> {
-        let (cast, name) = (self.cast(id)?, |oid: u32| self.name_at(Address::new(PG_TYPE, oid), schemas));
+        let (cast, name) = (self.cast_by_id(id)?, |oid: u32| self.object_name(Address::new(PG_TYPE, oid), schemas));
         name(cast.source).zip(name(cast.target))
     }
 
     /// Returns the CREATE CAST statement of the cast with this object id, with qualified names.
     pub(crate) fn cast_statement(&self, id: u32) -> Option<String> {
-        let (cast, (source, target)) = (self.cast(id)?, self.cast_type_names(id, &[])?);
+        let (cast, (source, target)) = (self.cast_by_id(id)?, self.cast_type_names(id, &[])?);
         let method = match cast.method {
             BINARY => "WITHOUT FUNCTION".to_owned(),
             BY_TEXT => "WITH INOUT".to_owned(),
-            _ => format!("WITH FUNCTION {}", self.name_at(Address::new(PG_PROC, cast.func), &[])?),
+            _ => format!("WITH FUNCTION {}", self.object_name(Address::new(PG_PROC, cast.func), &[])?),
         };
         let context = match cast.context {
             IMPLICIT => " AS IMPLICIT",
@@ -236,13 +240,13 @@ impl AnalyzerCatalog {
             _ => return Ok(None),
         };
         // Like any other change, this one ends `hide_until_changed`.
-        self.forget_types();
+        self.invalidate_type_list();
         Ok(Some(warnings))
     }
 
     fn create_cast(&mut self, create: &CreateCastStmt, session_snapshot: &SessionSnapshot) -> Result<Vec<Error>> {
         let names = [&create.sourcetype, &create.targettype].map(|name| name.clone().map(Node::TypeName));
-        let (source, target) = self.type_pair(Some(&Node::List(names.to_vec())), session_snapshot)?;
+        let (source, target) = self.resolve_cast_types(Some(&Node::List(names.to_vec())), session_snapshot)?;
         let func = match create.func.clone().map(Node::ObjectWithArgs) {
             Some(node) => {
                 self.find(Class::Function, &TypedName { node, statement: String::new() }, session_snapshot)?
@@ -269,7 +273,7 @@ impl AnalyzerCatalog {
 
     /// Validates a new cast. Returns the warning that a cast from or to a domain is never used.
     fn check_cast(&self, cast: &Cast, session_snapshot: &SessionSnapshot) -> Result<Option<Error>> {
-        let _types = Runtime::naming(session_snapshot, self);
+        let _types = Runtime::for_analysis(session_snapshot, self);
         let side_of_kind = |kind: u8| {
             let sides = [("source", cast.source), ("target", cast.target)];
             sides.into_iter().find(|(_, type_oid)| types::row(*type_oid).is_some_and(|row| row.kind == kind))
@@ -280,18 +284,18 @@ impl AnalyzerCatalog {
         }
         match cast.method {
             BY_FUNCTION => check_function(cast)?,
-            BINARY if builtin::cast(cast.source, cast.target).is_none() => check_binary(cast)?,
+            BINARY if builtin::cast(cast.source, cast.target).is_none() => check_binary_coercible(cast)?,
             _ => {}
         }
         if cast.source == cast.target {
-            return Err(invalid("source data type and target data type are the same"));
+            return Err(invalid_cast_error("source data type and target data type are the same"));
         }
         if builtin::cast(cast.source, cast.target).is_some() || self.cast_between(cast.source, cast.target).is_some() {
             let (source, target) = (types::name(cast.source), types::name(cast.target));
             let message = format!("cast from type {source} to type {target} already exists");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        let is_extension = |(_, type_oid): &(&str, u32)| base_type::exactly(*type_oid).is_some();
+        let is_extension = |(_, type_oid): &(&str, u32)| base_type::find_by_oid(*type_oid).is_some();
         let Some((side, _)) = side_of_kind(b'd').filter(|side| !is_extension(side)) else {
             return check_supported(cast, &self.casts).map(|()| None);
         };
@@ -300,9 +304,9 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the two type names in `(source AS target)`.
-    fn type_pair(&self, names: Option<&Node>, session_snapshot: &SessionSnapshot) -> Result<(u32, u32)> {
+    fn resolve_cast_types(&self, names: Option<&Node>, session_snapshot: &SessionSnapshot) -> Result<(u32, u32)> {
         let Some(Node::List(names)) = names else { return Err(Error::internal("a cast has no types")) };
-        let found = rupg_analyze::param_types(names, &Runtime::naming(session_snapshot, self));
+        let found = rupg_analyze::param_types(names, &Runtime::for_analysis(session_snapshot, self));
         match found.map_err(|error| error.with_position(None))?[..] {
             [source, target] => Ok((source, target)),
             _ => Err(Error::internal("a cast needs two types")),
@@ -311,7 +315,7 @@ impl AnalyzerCatalog {
 
     /// Resolves `(source AS target)` to the oid of a user-defined cast. Fails with 42704 if there is no such cast.
     fn find_cast(&self, names: Option<&Node>, session_snapshot: &SessionSnapshot) -> Result<u32> {
-        let (source, target) = self.type_pair(names, session_snapshot)?;
+        let (source, target) = self.resolve_cast_types(names, session_snapshot)?;
         if builtin::cast(source, target).is_some() {
             return Err(not_yet("a change of a built-in cast"));
         }
@@ -335,10 +339,10 @@ impl AnalyzerCatalog {
         };
         // PostgreSQL's notice spells the types as the statement does.
         let written = |name: &TypeName| match name_of(&name.names) {
-            (Some(schema), type_name) => qualified(&schema, &type_name),
+            (Some(schema), type_name) => qualified_name(&schema, &type_name),
             (None, type_name) => type_name,
         };
-        let message = match (names, self.type_pair(names, session_snapshot)) {
+        let message = match (names, self.resolve_cast_types(names, session_snapshot)) {
             (Some(Node::List(names)), Ok(_))
                 if let [Some(Node::TypeName(source)), Some(Node::TypeName(target))] = &names[..] =>
             {
@@ -350,16 +354,16 @@ impl AnalyzerCatalog {
     }
 
     /// If `expr` converts a value through text where a user-defined cast has a function, returns that cast.
-    fn cast_in_place_of(&self, expr: &Expr) -> Option<&Cast> {
+    fn cast_for_io_coercion(&self, expr: &Expr) -> Option<&Cast> {
         let ExprKind::CoerceViaIo(operand, form) = &expr.kind else { return None };
         let applies = |cast: &&Cast| cast.func != 0 && (*form == CastForm::Explicit || cast.context != EXPLICIT);
         self.casts.first().and_then(|_| self.cast_between(types::base(operand.ty), expr.ty)).filter(applies)
     }
 
     /// Fails with 0A000 if a new definition still has a conversion through text that a cast's function must replace.
-    pub(crate) fn check_without_casts(&self, conversions: &[Expr], session_snapshot: &SessionSnapshot) -> Result<()> {
+    pub(crate) fn check_no_io_coercion(&self, conversions: &[Expr], session_snapshot: &SessionSnapshot) -> Result<()> {
         match session_snapshot.user.authority.is_some()
-            && conversions.iter().any(|conversion| self.cast_in_place_of(conversion).is_some())
+            && conversions.iter().any(|conversion| self.cast_for_io_coercion(conversion).is_some())
         {
             true => Err(not_yet("a user-defined cast in this part of a definition").with_hint("Call its function.")),
             false => Ok(()),
@@ -375,7 +379,7 @@ impl AnalyzerCatalog {
         }
         let mut called = Vec::new();
         each_own_expr(query, &mut |expr| {
-            if let Some(oid) = self.cast_in_place_of(expr).map(|cast| cast.func)
+            if let Some(oid) = self.cast_for_io_coercion(expr).map(|cast| cast.func)
                 && let ExprKind::CoerceViaIo(operand, _) = &expr.kind
                 && (operand.place().is_some() || matches!(operand.kind, ExprKind::CaseTest | ExprKind::Param(_)))
             {

@@ -15,7 +15,7 @@ use rupg_types::{Value, oid};
 
 use super::{
     choice::CastResolver,
-    sites::{Rule, Site, each_site, parts},
+    sites::{CoercionRule, CoercionSite, each_site, push_expr_children},
 };
 use crate::{
     compat::source::scope::is_star,
@@ -31,7 +31,7 @@ const PROBE_OID: u32 = 9901;
 const MAX_ANALYSES: usize = 1024;
 
 /// How to analyse a piece of SQL.
-pub(crate) struct Subject<'a> {
+pub(crate) struct TypeProber<'a> {
     /// The declared types of the parameters, if the analyser infers the others.
     pub declared: Option<&'a [u32]>,
     /// The types to which the results are assigned; see [`each_site`].
@@ -77,7 +77,7 @@ impl Env for ProbeEnvironment<'_> {
     }
 }
 
-fn register() {
+fn register_probe_function() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         builtin::add_system_proc(ProcRow {
@@ -86,12 +86,12 @@ fn register() {
             nargs: 2,
             argtypes: &[oid::ANYELEMENT, oid::ANYELEMENT],
             rettype: oid::ANYELEMENT,
-            ..json_subscripts::row(OWN_FUNCTIONS, PLPGSQL)
+            ..json_subscripts::proc_row(OWN_FUNCTIONS, PLPGSQL)
         });
     });
 }
 
-fn probed(operand: Node, number: usize) -> Node {
+fn wrap_in_probe(operand: Node, number: usize) -> Node {
     let label = A_Const { val: Some(Node::String(format!("{PROBE}{number}").into())), isnull: false, location: -1 };
     let args = vec![Some(operand), Some(Node::A_Const(Box::new(label)))];
     let funcname = vec![Some(Node::String(PROBE.into()))];
@@ -99,7 +99,7 @@ fn probed(operand: Node, number: usize) -> Node {
 }
 
 /// Casts a value of any type to the type `to`, by way of `text`.
-fn retyped(operand: Node, to: u32) -> Node {
+fn cast_via_text(operand: Node, to: u32) -> Node {
     [oid::TEXT, to].into_iter().fold(operand, |operand, type_oid| {
         let name = TypeName { typeOid: type_oid, typemod: -1, location: -1, ..TypeName::default() };
         Node::TypeCast(Box::new(TypeCast { arg: Some(operand), typeName: Some(Box::new(name)), location: -1 }))
@@ -108,16 +108,16 @@ fn retyped(operand: Node, to: u32) -> Node {
 
 /// Guesses the types of the operands that the analyser has not reached. It compares the items of a list one by one, and
 /// unites the branches of a query two by two, so it reaches the later ones only when the earlier ones have their casts.
-fn completed(rule: &Rule, known_types: &[Option<u32>]) -> Vec<u32> {
+fn guess_missing_types(rule: &CoercionRule, known_types: &[Option<u32>]) -> Vec<u32> {
     let guess = match (rule, known_types) {
-        (Rule::Operator(_), [_, Some(second), ..]) => *second,
+        (CoercionRule::Operator(_), [_, Some(second), ..]) => *second,
         _ => oid::UNKNOWN,
     };
     known_types.iter().map(|type_oid| type_oid.unwrap_or(guess)).collect()
 }
 
 /// Gives each output column its name as an alias, which a probe around its expression would hide.
-fn pin_names(node: &mut Node) {
+fn pin_output_names(node: &mut Node) {
     if let Node::ResTarget(target) = node
         && target.name.is_none()
         && !target.val.as_ref().is_some_and(is_star)
@@ -125,13 +125,13 @@ fn pin_names(node: &mut Node) {
         target.name = Some(figure_colname(target.val.as_ref()).into());
     }
     let mut inner = Vec::new();
-    parts(node, &mut inner);
-    inner.into_iter().for_each(pin_names);
+    push_expr_children(node, &mut inner);
+    inner.into_iter().for_each(pin_output_names);
 }
 
-impl Subject<'_> {
+impl TypeProber<'_> {
     /// Returns the type of an operand that cannot be probed, because its context decides what it means.
-    fn evident_type(&self, operand: &Node) -> Option<u32> {
+    fn unprobed_operand_type(&self, operand: &Node) -> Option<u32> {
         match operand {
             Node::A_Const(constant) => {
                 (constant.isnull || matches!(constant.val, Some(Node::String(_)))).then_some(oid::UNKNOWN)
@@ -153,14 +153,15 @@ impl Subject<'_> {
         tree: &mut Node,
         chooser: &CastResolver<'_>,
         types: &OperandTypes,
-        visit: &mut dyn FnMut(Site<'_>, usize, KnownTypes),
+        visit: &mut dyn FnMut(CoercionSite<'_>, usize, KnownTypes),
     ) {
         let mut next = 0;
         each_site(tree, self.results, chooser.env, &mut |site| {
-            let are_evident = site.operands.iter().all(|operand| self.evident_type(operand).is_some());
+            let are_evident = site.operands.iter().all(|operand| self.unprobed_operand_type(operand).is_some());
             if !are_evident && chooser.may_apply(&site.rule, site.operands.len()) {
                 let (first, numbered) = (next, site.operands.iter().zip(next..));
-                let known_types = numbered.map(|(operand, at)| self.evident_type(operand).or(types.get(&at).copied()));
+                let known_types =
+                    numbered.map(|(operand, at)| self.unprobed_operand_type(operand).or(types.get(&at).copied()));
                 let known_types = known_types.collect();
                 next += site.operands.len();
                 visit(site, first, known_types);
@@ -177,18 +178,22 @@ impl Subject<'_> {
         types: &OperandTypes,
     ) -> (Node, Vec<(usize, Option<u32>)>) {
         let (mut tree, mut probes) = (tree.clone(), Vec::new());
-        pin_names(&mut tree);
+        pin_output_names(&mut tree);
         self.each_candidate(&mut tree, chooser, types, &mut |site, first, known_types| {
-            let chosen = chooser.conversions(&site.rule, &completed(&site.rule, &known_types)).unwrap_or_default();
-            for (at, operand) in
-                site.operands.into_iter().enumerate().filter(|(_, candidate)| self.evident_type(candidate).is_none())
+            let chosen =
+                chooser.conversions(&site.rule, &guess_missing_types(&site.rule, &known_types)).unwrap_or_default();
+            for (at, operand) in site
+                .operands
+                .into_iter()
+                .enumerate()
+                .filter(|(_, candidate)| self.unprobed_operand_type(candidate).is_none())
             {
                 let to = match site.rule {
-                    Rule::Target(to, _) => Some(to),
-                    _ => chosen.get(at).copied().flatten().map(|conversion| conversion.result()),
+                    CoercionRule::Target(to, _) => Some(to),
+                    _ => chosen.get(at).copied().flatten().map(|conversion| conversion.result_type()),
                 };
-                let probe = probed(std::mem::replace(operand, Node::List(Vec::new())), first + at);
-                *operand = to.into_iter().fold(probe, retyped);
+                let probe = wrap_in_probe(std::mem::replace(operand, Node::List(Vec::new())), first + at);
+                *operand = to.into_iter().fold(probe, cast_via_text);
                 probes.push((first + at, to));
             }
         });
@@ -198,18 +203,18 @@ impl Subject<'_> {
     /// Returns the types of the operands in `tree` to which a cast may apply. Those behind a mistake in the statement
     /// are missing. Fails with 54001 if that takes too many analyses.
     pub(super) fn operand_types(&self, tree: &Node, chooser: &CastResolver<'_>) -> Result<OperandTypes> {
-        register();
+        register_probe_function();
         let (mut types, mut analysed) = (OperandTypes::new(), Vec::new());
         for _ in 0..MAX_ANALYSES {
             let (mut variant, probes) = self.with_probes(tree, chooser, &types);
             if probes == analysed {
                 return Ok(types);
             }
-            in_lists::spell_out(&mut variant);
+            in_lists::expand_in_lists(&mut variant);
             let recorder = ProbeEnvironment { env: chooser.env, types: RefCell::default() };
             while let Some(place) =
-                (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::refused)
-                && json_subscripts::spell_out(&mut variant, place)
+                (self.analyse)(variant.clone(), &recorder).err().as_ref().and_then(json_subscripts::rejected_position)
+                && json_subscripts::rewrite_as_calls(&mut variant, place)
             {}
             (types, analysed) = (recorder.types.into_inner(), probes);
         }

@@ -10,28 +10,28 @@ use rupg_types::oid;
 use crate::{
     analyze::binding::source::parse_tree,
     compat::source::scope::{NameScope, is_star, strings},
-    parse::in_lists::children,
+    parse::in_lists::push_children,
 };
 
 /// A call of a function or an operator, without its arguments.
-pub(super) struct Call {
+pub(super) struct CallName {
     /// The schema, if one is given, and the name.
     pub name: Vec<String>,
     pub location: i32,
 }
 
 /// What decides the types to which the operands of a site are converted.
-pub(super) enum Rule {
+pub(super) enum CoercionRule {
     /// The only operand gets this type, by a cast or an assignment.
     Target(u32, Context),
     /// All operands get one type, as in CASE or UNION.
     CommonType,
     /// An operator with one operand, or one that compares the first operand with each of the others.
-    Operator(Call),
+    Operator(CallName),
     /// An operator that compares the first operand with the elements of the second.
-    ArrayOperator(Call),
+    ArrayOperator(CallName),
     /// A function, with the names of its last arguments. `is_variadic` is true if the call has the keyword VARIADIC.
-    Function { call: Call, argument_names: Vec<String>, is_variadic: bool },
+    Function { call: CallName, argument_names: Vec<String>, is_variadic: bool },
 }
 
 /// The source query of an INSERT, which can be found in the text by what surrounds it.
@@ -48,7 +48,7 @@ pub(super) struct InsertSource {
 
 /// Where the cast of an operand can be written.
 #[derive(Clone, Copy)]
-pub(super) enum Placement {
+pub(super) enum CastPlacement {
     /// Around the operand.
     InPlace,
     /// In a new query around this one. The operand is a column of that new query, and is not in the text yet.
@@ -58,29 +58,31 @@ pub(super) enum Placement {
 }
 
 /// A place where PostgreSQL may convert values.
-pub(super) struct Site<'n> {
-    pub rule: Rule,
+pub(super) struct CoercionSite<'n> {
+    pub rule: CoercionRule,
     pub operands: Vec<&'n mut Node>,
-    pub placement: Placement,
+    pub placement: CastPlacement,
 }
 
 /// Calls `visit` for each site of `tree`, inner sites first. `visit` may replace the operands. `results` holds the
 /// types to which the items of a list, the columns of a query or the value of RETURN are assigned, if they are.
 ///
-/// The tree is changed where [`Placement::Outside`] applies.
-pub(super) fn each_site(tree: &mut Node, results: &[u32], env: &dyn Env, visit: &mut dyn FnMut(Site<'_>)) {
+/// The tree is changed where [`CastPlacement::Outside`] applies.
+pub(super) fn each_site(tree: &mut Node, results: &[u32], env: &dyn Env, visit: &mut dyn FnMut(CoercionSite<'_>)) {
     let mut walk = SiteCollector { env, visit };
-    walk.node(tree);
+    walk.visit_node(tree);
     match tree {
-        Node::List(items) => walk.assign_all(items.iter_mut().flatten(), results),
-        Node::SelectStmt(select) => walk.assign_outputs(select, results),
-        Node::CreateFunctionStmt(create) => create.sql_body.iter_mut().for_each(|body| walk.result(body, results)),
+        Node::List(items) => walk.visit_assigned_values(items.iter_mut().flatten(), results),
+        Node::SelectStmt(select) => walk.visit_assigned_outputs(select, results),
+        Node::CreateFunctionStmt(create) => {
+            create.sql_body.iter_mut().for_each(|body| walk.visit_function_result(body, results))
+        }
         _ => {}
     }
 }
 
 /// Appends the children of a node that may contain expressions, also if the node is CALL or a definition.
-pub(super) fn parts<'n>(node: &'n mut Node, out: &mut Vec<&'n mut Node>) {
+pub(super) fn push_expr_children<'n>(node: &'n mut Node, out: &mut Vec<&'n mut Node>) {
     match node {
         Node::ViewStmt(view) => out.extend(&mut view.query),
         Node::RuleStmt(rule) => out.extend(rule.actions.iter_mut().flatten().chain(&mut rule.whereClause)),
@@ -89,7 +91,7 @@ pub(super) fn parts<'n>(node: &'n mut Node, out: &mut Vec<&'n mut Node>) {
         Node::CreateDomainStmt(create) => out.extend(create.constraints.iter_mut().flatten()),
         Node::Constraint(constraint) => out.extend(&mut constraint.raw_expr),
         Node::CallStmt(call) => out.extend(call.funccall.iter_mut().flat_map(|call| &mut call.args).flatten()),
-        other => children(other, out),
+        other => push_children(other, out),
     }
 }
 
@@ -117,7 +119,7 @@ fn branches(select: &mut SelectStmt) -> Vec<&mut SelectStmt> {
 
 /// Returns the expressions of each column of a SELECT or VALUES. Returns `None` for a set operation, and if `*` hides
 /// some columns.
-fn columns(select: &mut SelectStmt) -> Option<Vec<Vec<&mut Node>>> {
+fn column_expressions(select: &mut SelectStmt) -> Option<Vec<Vec<&mut Node>>> {
     if select.larg.is_some() {
         return None;
     }
@@ -164,39 +166,43 @@ fn reads_output(select: &SelectStmt, at: usize) -> bool {
 }
 
 /// Returns whether converting the branches of a set operation gives the same rows as converting after each step.
-fn is_uniform(select: &SelectStmt) -> bool {
+fn can_cast_branches(select: &SelectStmt) -> bool {
     let is_alike = |side: &SelectStmt| {
         let is_union = select.op == SetOperation::SETOP_UNION && (side.op, side.all) == (select.op, select.all);
-        side.larg.is_none() || (is_union && side.sortClause.is_empty() && is_uniform(side))
+        side.larg.is_none() || (is_union && side.sortClause.is_empty() && can_cast_branches(side))
     };
     select.larg.iter().chain(&select.rarg).all(|side| is_alike(side))
 }
 
-fn call(name: &List, location: i32) -> Call {
-    Call { name: strings(name).map(str::to_owned).collect(), location }
+fn call_name(name: &List, location: i32) -> CallName {
+    CallName { name: strings(name).map(str::to_owned).collect(), location }
 }
 
-fn operator(name: &str, location: i32) -> Rule {
-    Rule::Operator(Call { name: vec![name.to_owned()], location })
+fn operator_rule(name: &str, location: i32) -> CoercionRule {
+    CoercionRule::Operator(CallName { name: vec![name.to_owned()], location })
 }
 
 struct SiteCollector<'a> {
     env: &'a dyn Env,
-    visit: &'a mut dyn FnMut(Site<'_>),
+    visit: &'a mut dyn FnMut(CoercionSite<'_>),
 }
 
 impl SiteCollector<'_> {
-    fn site<'n>(&mut self, rule: Rule, operands: impl IntoIterator<Item = &'n mut Node>) {
-        (self.visit)(Site { rule, operands: operands.into_iter().collect(), placement: Placement::InPlace });
+    fn report_site<'n>(&mut self, rule: CoercionRule, operands: impl IntoIterator<Item = &'n mut Node>) {
+        (self.visit)(CoercionSite {
+            rule,
+            operands: operands.into_iter().collect(),
+            placement: CastPlacement::InPlace,
+        });
     }
 
     fn descend(&mut self, node: &mut Node) {
         let mut inner = Vec::new();
-        parts(node, &mut inner);
-        inner.into_iter().for_each(|inner| self.node(inner));
+        push_expr_children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.visit_node(inner));
     }
 
-    fn node(&mut self, node: &mut Node) {
+    fn visit_node(&mut self, node: &mut Node) {
         // The types of an INSERT's values and of the elements in `ARRAY[…]::type` come from outside.
         let mut detached = match node {
             Node::InsertStmt(insert) => insert.selectStmt.take(),
@@ -208,109 +214,119 @@ impl SiteCollector<'_> {
         match node {
             Node::InsertStmt(insert) => {
                 insert.selectStmt = detached;
-                self.insert(insert);
+                self.visit_insert(insert);
             }
             Node::TypeCast(cast) => {
                 cast.arg = cast.arg.take().or(detached);
-                self.cast(cast);
+                self.visit_cast(cast);
             }
-            Node::SelectStmt(select) => self.select(select),
+            Node::SelectStmt(select) => self.visit_select(select),
             Node::UpdateStmt(update) => {
-                self.set(&self.table_columns(update.relation.as_deref()), &mut update.targetList);
-                self.conditions(&mut update.whereClause);
+                self.visit_set_clause(&self.table_columns(update.relation.as_deref()), &mut update.targetList);
+                self.visit_conditions(&mut update.whereClause);
             }
-            Node::DeleteStmt(delete) => self.conditions(&mut delete.whereClause),
-            Node::MergeStmt(merge) => self.merge(merge.relation.as_deref(), &mut merge.mergeWhenClauses),
-            Node::JoinExpr(join) => self.conditions(&mut join.quals),
-            Node::BoolExpr(junction) => self.conditions(junction.args.iter_mut().flatten()),
-            Node::A_Expr(operation) => self.operation(operation),
-            Node::SubLink(link) => self.sublink(link),
-            Node::FuncCall(function) => self.function(function),
-            Node::CallStmt(statement) => statement.funccall.iter_mut().for_each(|function| self.function(function)),
-            Node::CaseExpr(case) => self.case(case),
-            Node::CoalesceExpr(list) => self.site(Rule::CommonType, list.args.iter_mut().flatten()),
-            Node::MinMaxExpr(list) => self.site(Rule::CommonType, list.args.iter_mut().flatten()),
+            Node::DeleteStmt(delete) => self.visit_conditions(&mut delete.whereClause),
+            Node::MergeStmt(merge) => self.visit_merge(merge.relation.as_deref(), &mut merge.mergeWhenClauses),
+            Node::JoinExpr(join) => self.visit_conditions(&mut join.quals),
+            Node::BoolExpr(junction) => self.visit_conditions(junction.args.iter_mut().flatten()),
+            Node::A_Expr(operation) => self.visit_operator(operation),
+            Node::SubLink(link) => self.visit_sublink(link),
+            Node::FuncCall(function) => self.visit_function(function),
+            Node::CallStmt(statement) => {
+                statement.funccall.iter_mut().for_each(|function| self.visit_function(function))
+            }
+            Node::CaseExpr(case) => self.visit_case(case),
+            Node::CoalesceExpr(list) => self.report_site(CoercionRule::CommonType, list.args.iter_mut().flatten()),
+            Node::MinMaxExpr(list) => self.report_site(CoercionRule::CommonType, list.args.iter_mut().flatten()),
             // An inner constructor must stay visible to `convert`, so it is no operand.
             Node::A_ArrayExpr(array) if matches!(array.elements[..], [Some(Node::A_ArrayExpr(_)), ..]) => {}
-            Node::A_ArrayExpr(array) => self.site(Rule::CommonType, array.elements.iter_mut().flatten()),
+            Node::A_ArrayExpr(array) => self.report_site(CoercionRule::CommonType, array.elements.iter_mut().flatten()),
             _ => {}
         }
     }
 
     /// Visits a value that gets the type `to`. The parts of a row or array constructor are converted one by one.
-    fn convert(&mut self, value: &mut Node, to: u32, context: Context, placement: Placement) {
+    fn visit_coercion(&mut self, value: &mut Node, to: u32, context: Context, placement: CastPlacement) {
         let base = types::base(to);
         match value {
             Node::RowExpr(row) if types::is_complex(base) => {
                 let fields = rupg_analyze::row_type_fields(self.env, base).unwrap_or_default();
                 for (item, (_, to, _)) in row.args.iter_mut().flatten().take_while(|item| !is_star(item)).zip(fields) {
-                    self.convert(item, to, context, placement);
+                    self.visit_coercion(item, to, context, placement);
                 }
             }
             Node::A_ArrayExpr(array) if context == Context::Explicit && types::element(base) != 0 => {
                 for item in array.elements.iter_mut().flatten() {
                     let to = if matches!(item, Node::A_ArrayExpr(_)) { base } else { types::element(base) };
-                    self.convert(item, to, context, placement);
+                    self.visit_coercion(item, to, context, placement);
                 }
             }
-            value => (self.visit)(Site { rule: Rule::Target(to, context), operands: vec![value], placement }),
+            value => {
+                (self.visit)(CoercionSite { rule: CoercionRule::Target(to, context), operands: vec![value], placement })
+            }
         }
     }
 
-    fn assign_all<'n>(&mut self, values: impl IntoIterator<Item = &'n mut Node>, to: &[u32]) {
+    fn visit_assigned_values<'n>(&mut self, values: impl IntoIterator<Item = &'n mut Node>, to: &[u32]) {
         for (value, to) in values.into_iter().zip(to) {
-            self.convert(value, *to, Context::Assignment, Placement::InPlace);
+            self.visit_coercion(value, *to, Context::Assignment, CastPlacement::InPlace);
         }
     }
 
-    fn conditions<'n>(&mut self, all: impl IntoIterator<Item = &'n mut Node>) {
-        all.into_iter().for_each(|one| self.convert(one, oid::BOOL, Context::Assignment, Placement::InPlace));
+    fn visit_conditions<'n>(&mut self, all: impl IntoIterator<Item = &'n mut Node>) {
+        all.into_iter()
+            .for_each(|one| self.visit_coercion(one, oid::BOOL, Context::Assignment, CastPlacement::InPlace));
     }
 
-    fn cast(&mut self, cast: &mut TypeCast) {
+    fn visit_cast(&mut self, cast: &mut TypeCast) {
         let to = rupg_analyze::param_types(&vec![cast.typeName.clone().map(Node::TypeName)], self.env);
         if let (Some(value), Ok([to])) = (&mut cast.arg, to.as_deref()) {
-            self.convert(value, *to, Context::Explicit, Placement::InPlace);
+            self.visit_coercion(value, *to, Context::Explicit, CastPlacement::InPlace);
         }
     }
 
-    fn operation(&mut self, operation: &mut A_Expr) {
-        let operator_call = call(&operation.name, operation.location);
+    fn visit_operator(&mut self, operation: &mut A_Expr) {
+        let operator_call = call_name(&operation.name, operation.location);
         let rule = match operation.kind {
-            A_Expr_Kind::AEXPR_OP_ANY | A_Expr_Kind::AEXPR_OP_ALL => Rule::ArrayOperator(operator_call),
+            A_Expr_Kind::AEXPR_OP_ANY | A_Expr_Kind::AEXPR_OP_ALL => CoercionRule::ArrayOperator(operator_call),
             A_Expr_Kind::AEXPR_BETWEEN
             | A_Expr_Kind::AEXPR_NOT_BETWEEN
             | A_Expr_Kind::AEXPR_BETWEEN_SYM
-            | A_Expr_Kind::AEXPR_NOT_BETWEEN_SYM => operator(">=", operation.location),
-            _ => Rule::Operator(operator_call),
+            | A_Expr_Kind::AEXPR_NOT_BETWEEN_SYM => operator_rule(">=", operation.location),
+            _ => CoercionRule::Operator(operator_call),
         };
         match (&mut operation.lexpr, &mut operation.rexpr) {
             (Some(Node::RowExpr(left)), Some(Node::RowExpr(right))) => {
                 for (left, right) in left.args.iter_mut().flatten().zip(right.args.iter_mut().flatten()) {
-                    self.site(Rule::Operator(call(&operation.name, operation.location)), [left, right]);
+                    self.report_site(
+                        CoercionRule::Operator(call_name(&operation.name, operation.location)),
+                        [left, right],
+                    );
                 }
             }
-            (left, Some(Node::List(items))) => self.site(rule, left.iter_mut().chain(items.iter_mut().flatten())),
-            (left, right) => self.site(rule, left.iter_mut().chain(right)),
+            (left, Some(Node::List(items))) => {
+                self.report_site(rule, left.iter_mut().chain(items.iter_mut().flatten()))
+            }
+            (left, right) => self.report_site(rule, left.iter_mut().chain(right)),
         }
     }
 
     /// Visits the comparison in `x IN (SELECT y …)`, ANY or ALL.
-    fn sublink(&mut self, link: &mut SubLink) {
+    fn visit_sublink(&mut self, link: &mut SubLink) {
         let (Some(left), Some(Node::SelectStmt(select))) = (&mut link.testexpr, &mut link.subselect) else { return };
         let rule = match link.operName.is_empty() {
-            true => operator("=", link.location),
-            false => Rule::Operator(call(&link.operName, link.location)),
+            true => operator_rule("=", link.location),
+            false => CoercionRule::Operator(call_name(&link.operName, link.location)),
         };
-        let placement = if reads_output(select, 0) { Placement::Nowhere } else { Placement::InPlace };
+        let placement = if reads_output(select, 0) { CastPlacement::Nowhere } else { CastPlacement::InPlace };
         if select.valuesLists.is_empty()
-            && let Some(right) = columns(select).filter(|all| all.len() == 1).and_then(|mut all| all.pop())
+            && let Some(right) = column_expressions(select).filter(|all| all.len() == 1).and_then(|mut all| all.pop())
         {
-            (self.visit)(Site { rule, operands: std::iter::once(left).chain(right).collect(), placement });
+            (self.visit)(CoercionSite { rule, operands: std::iter::once(left).chain(right).collect(), placement });
         }
     }
 
-    fn function(&mut self, function: &mut FuncCall) {
+    fn visit_function(&mut self, function: &mut FuncCall) {
         if function.agg_within_group {
             return;
         }
@@ -324,11 +340,14 @@ impl SiteCollector<'_> {
                 positional => operands.push(positional),
             }
         }
-        let call = call(&function.funcname, function.location);
-        self.site(Rule::Function { call, argument_names, is_variadic: function.func_variadic }, operands);
+        let call = call_name(&function.funcname, function.location);
+        self.report_site(
+            CoercionRule::Function { call, argument_names, is_variadic: function.func_variadic },
+            operands,
+        );
     }
 
-    fn case(&mut self, case: &mut CaseExpr) {
+    fn visit_case(&mut self, case: &mut CaseExpr) {
         let (mut tests, mut results) = (Vec::new(), Vec::from_iter(&mut case.defresult));
         for arm in case.args.iter_mut().flatten() {
             if let Node::CaseWhen(arm) = arm {
@@ -337,58 +356,61 @@ impl SiteCollector<'_> {
             }
         }
         match &mut case.arg {
-            Some(subject) => self.site(operator("=", case.location), std::iter::once(subject).chain(tests)),
-            None => self.conditions(tests),
+            Some(subject) => self.report_site(operator_rule("=", case.location), std::iter::once(subject).chain(tests)),
+            None => self.visit_conditions(tests),
         }
-        self.site(Rule::CommonType, results);
+        self.report_site(CoercionRule::CommonType, results);
     }
 
-    fn select_conditions(&mut self, select: &mut SelectStmt) {
+    fn visit_select_conditions(&mut self, select: &mut SelectStmt) {
         for branch in branches(select) {
-            self.conditions(branch.whereClause.iter_mut().chain(&mut branch.havingClause));
+            self.visit_conditions(branch.whereClause.iter_mut().chain(&mut branch.havingClause));
         }
     }
 
     /// Visits a query's conditions, and the columns that its VALUES or its set operation unite.
-    fn select(&mut self, select: &mut SelectStmt) {
-        self.select_conditions(select);
+    fn visit_select(&mut self, select: &mut SelectStmt) {
+        self.visit_select_conditions(select);
         if select.larg.is_none() && select.valuesLists.is_empty() {
             return;
         }
-        let (is_union, is_uniform) = (select.larg.is_some(), is_uniform(select));
+        let (is_union, is_uniform) = (select.larg.is_some(), can_cast_branches(select));
         let mut all = Vec::new();
         for branch in branches(select) {
             let width = branch.targetList.len();
             let is_read = Vec::from_iter((0..width).map(|at| !is_uniform || (is_union && reads_output(branch, at))));
-            let Some(columns) = columns(branch) else { return };
+            let Some(columns) = column_expressions(branch) else { return };
             let flagged = columns.into_iter().enumerate().map(|(at, values)| (values, is_read.get(at) == Some(&true)));
             all.push(Vec::from_iter(flagged));
         }
         for column in transposed(all) {
-            let placement = if column.iter().any(|part| part.1) { Placement::Nowhere } else { Placement::InPlace };
+            let placement =
+                if column.iter().any(|part| part.1) { CastPlacement::Nowhere } else { CastPlacement::InPlace };
             let operands = column.into_iter().flat_map(|(values, _)| values).collect();
-            (self.visit)(Site { rule: Rule::CommonType, operands, placement });
+            (self.visit)(CoercionSite { rule: CoercionRule::CommonType, operands, placement });
         }
     }
 
     /// Visits the columns of a query whose rows are assigned to the types `to`.
-    fn assign_outputs(&mut self, select: &mut SelectStmt, to: &[u32]) {
+    fn visit_assigned_outputs(&mut self, select: &mut SelectStmt, to: &[u32]) {
         let is_read = Vec::from_iter((0..to.len()).map(|at| reads_output(select, at)));
-        let Some(columns) = columns(select).filter(|all| all.len() == to.len()) else { return };
+        let Some(columns) = column_expressions(select).filter(|all| all.len() == to.len()) else { return };
         for ((values, to), is_read) in columns.into_iter().zip(to).zip(is_read) {
-            let placement = if is_read { Placement::Nowhere } else { Placement::InPlace };
-            values.into_iter().for_each(|value| self.convert(value, *to, Context::Assignment, placement));
+            let placement = if is_read { CastPlacement::Nowhere } else { CastPlacement::InPlace };
+            values.into_iter().for_each(|value| self.visit_coercion(value, *to, Context::Assignment, placement));
         }
     }
 
     /// Visits the result of a function's RETURN or BEGIN ATOMIC.
-    fn result(&mut self, body: &mut Node, to: &[u32]) {
+    fn visit_function_result(&mut self, body: &mut Node, to: &[u32]) {
         match body {
-            Node::ReturnStmt(body) => self.assign_all(&mut body.returnval, to),
-            Node::SelectStmt(select) => self.assign_outputs(select, to),
-            Node::List(statements) => {
-                statements.last_mut().into_iter().flatten().for_each(|statement| self.result(statement, to))
-            }
+            Node::ReturnStmt(body) => self.visit_assigned_values(&mut body.returnval, to),
+            Node::SelectStmt(select) => self.visit_assigned_outputs(select, to),
+            Node::List(statements) => statements
+                .last_mut()
+                .into_iter()
+                .flatten()
+                .for_each(|statement| self.visit_function_result(statement, to)),
             _ => {}
         }
     }
@@ -429,42 +451,44 @@ impl SiteCollector<'_> {
     }
 
     /// Visits the assignments of a SET clause.
-    fn set(&mut self, columns: &[(String, u32)], list: &mut List) {
+    fn visit_set_clause(&mut self, columns: &[(String, u32)], list: &mut List) {
         let all = Self::assigned_types(columns, list);
         for (at, target) in targets(list).enumerate() {
             let Some(Node::MultiAssignRef(row)) = &mut target.val else {
-                self.assign_all(&mut target.val, &all[at..]);
+                self.visit_assigned_values(&mut target.val, &all[at..]);
                 continue;
             };
             // Each column of `SET (a, b) = …` has a copy of the whole source.
             let first = (at + 1).saturating_sub(row.colno.unsigned_abs() as usize);
             let to = all.get(first..first + row.ncolumns.unsigned_abs() as usize).unwrap_or_default();
             match &mut row.source {
-                Some(Node::RowExpr(source)) => self.assign_all(source.args.iter_mut().flatten(), to),
-                Some(Node::SubLink(link)) => link.subselect.iter_mut().for_each(|query| self.result(query, to)),
+                Some(Node::RowExpr(source)) => self.visit_assigned_values(source.args.iter_mut().flatten(), to),
+                Some(Node::SubLink(link)) => {
+                    link.subselect.iter_mut().for_each(|query| self.visit_function_result(query, to))
+                }
                 _ => {}
             }
         }
     }
 
-    fn merge(&mut self, table: Option<&RangeVar>, clauses: &mut List) {
+    fn visit_merge(&mut self, table: Option<&RangeVar>, clauses: &mut List) {
         let columns = self.table_columns(table);
         for clause in clauses.iter_mut().flatten() {
             let Node::MergeWhenClause(clause) = clause else { continue };
-            self.conditions(&mut clause.condition);
+            self.visit_conditions(&mut clause.condition);
             if clause.values.is_empty() {
-                self.set(&columns, &mut clause.targetList);
+                self.visit_set_clause(&columns, &mut clause.targetList);
             } else {
                 let to = Self::inserted_types(&columns, &mut clause.targetList);
-                self.assign_all(clause.values.iter_mut().flatten(), &to);
+                self.visit_assigned_values(clause.values.iter_mut().flatten(), &to);
             }
         }
     }
 
-    fn insert(&mut self, insert: &mut InsertStmt) {
+    fn visit_insert(&mut self, insert: &mut InsertStmt) {
         let table = self.table_columns(insert.relation.as_deref());
         if let Some(conflict) = &mut insert.onConflictClause {
-            self.set(&table, &mut conflict.targetList);
+            self.visit_set_clause(&table, &mut conflict.targetList);
         }
         let mut to = Self::inserted_types(&table, &mut insert.cols);
         let Some(Node::SelectStmt(select)) = &mut insert.selectStmt else { return };
@@ -474,14 +498,14 @@ impl SiteCollector<'_> {
                 scope.queries.push(CommonTableExpr::clone(query));
             }
         }
-        let first_width = branches(select).into_iter().next().and_then(columns).map(|all| all.len());
+        let first_width = branches(select).into_iter().next().and_then(column_expressions).map(|all| all.len());
         let counted = || scope.select_output(select).into_iter().collect::<Option<Vec<_>>>().map(|names| names.len());
         to.truncate(first_width.or_else(counted).unwrap_or(to.len()));
         if select.larg.is_none() && first_width.is_some() && !(0..to.len()).any(|at| reads_output(select, at)) {
-            self.select_conditions(select);
-            return self.assign_outputs(select, &to);
+            self.visit_select_conditions(select);
+            return self.visit_assigned_outputs(select, &to);
         }
-        self.select(select);
+        self.visit_select(select);
         let source = InsertSource {
             table: insert.relation.as_ref().map_or(-1, |table| table.location),
             has_column_list: !insert.cols.is_empty(),
@@ -496,7 +520,7 @@ impl SiteCollector<'_> {
         {
             union.larg = Some(std::mem::take(select));
             for (value, to) in targets(&mut outer.targetList).filter_map(|target| target.val.as_mut()).zip(to) {
-                self.convert(value, to, Context::Assignment, Placement::Outside(source));
+                self.visit_coercion(value, to, Context::Assignment, CastPlacement::Outside(source));
             }
             *select = outer;
         }

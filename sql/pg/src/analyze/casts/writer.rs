@@ -8,23 +8,23 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 
 use super::{
-    choice::{CastResolver, Conversion},
+    choice::{CastResolver, OperandCast},
     has_string_side,
-    probe::Subject,
-    sites::{InsertSource, Placement, Rule, outer_query, parts},
+    probe::TypeProber,
+    sites::{CastPlacement, CoercionRule, InsertSource, outer_query, push_expr_children},
 };
 use crate::{
     AnalyzerCatalog, Kind, ParsedStatement, SessionSnapshot,
     analyze::binding::{
         full_name,
-        source::{Source, parse_tree},
+        source::{SourceEditor, parse_tree},
     },
     catalog::aliases,
     compat::source::scope::is_star,
     oids::{OWNER, object_of},
     parse::{
         cast_marks,
-        parsed::{not_yet, parse, qualified, quoted},
+        parsed::{not_yet, parse, qualified_name, quoted},
         tokens::{Edits, Tokens},
     },
     runtime::Runtime,
@@ -35,7 +35,7 @@ use crate::{
 struct RangeInsertions(Vec<((usize, usize), (String, String))>);
 
 impl RangeInsertions {
-    fn edits(self) -> Edits {
+    fn into_edits(self) -> Edits {
         let (mut insertions, mut edits) = (BTreeMap::<usize, String>::new(), Edits::default());
         // The parse tree repeats the source of `SET (a, b) = …`.
         let mut seen = BTreeSet::new();
@@ -48,14 +48,14 @@ impl RangeInsertions {
     }
 
     /// Adds an alias to each output column whose expression is edited, so that the column keeps its name.
-    fn keep_names(&mut self, node: &mut Node, tokens: &Tokens<'_>) {
+    fn keep_output_names(&mut self, node: &mut Node, tokens: &Tokens<'_>) {
         let mut inner = Vec::new();
-        parts(node, &mut inner);
-        inner.into_iter().for_each(|inner| self.keep_names(inner, tokens));
+        push_expr_children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.keep_output_names(inner, tokens));
         if let Node::ResTarget(target) = node
             && target.name.is_none()
             && !target.val.as_ref().is_some_and(is_star)
-            && let Some(first) = tokens.at(target.location)
+            && let Some(first) = tokens.token_index(target.location)
             && let bytes = tokens.span(first..tokens.target_end(first))
             && self.0.iter().any(|((start, _), _)| bytes.contains(start))
         {
@@ -65,12 +65,15 @@ impl RangeInsertions {
     }
 
     /// Puts a new query around the source of an INSERT.
-    fn nest(&mut self, source: InsertSource, tokens: &Tokens<'_>) -> Option<()> {
-        let mut first = (tokens.at(source.table)?..).step_by(2).find(|at| tokens.word(at + 1) != ".")? + 1;
-        first += if tokens.is(first, &["as"]) { 2 } else { 0 };
-        first = if source.has_column_list { tokens.until(first + 1, &[]) + 1 } else { first };
-        first += if tokens.is(first, &["overriding"]) { 3 } else { 0 };
-        let end = source.conflict.and_then(|at| tokens.at(at)).unwrap_or_else(|| tokens.until(first, &["returning"]));
+    fn wrap_insert_source(&mut self, source: InsertSource, tokens: &Tokens<'_>) -> Option<()> {
+        let mut first = (tokens.token_index(source.table)?..).step_by(2).find(|at| tokens.word(at + 1) != ".")? + 1;
+        first += if tokens.is_any_of(first, &["as"]) { 2 } else { 0 };
+        first = if source.has_column_list { tokens.scan_until(first + 1, &[]) + 1 } else { first };
+        first += if tokens.is_any_of(first, &["overriding"]) { 3 } else { 0 };
+        let end = source
+            .conflict
+            .and_then(|at| tokens.token_index(at))
+            .unwrap_or_else(|| tokens.scan_until(first, &["returning"]));
         let bytes = tokens.span(first..end);
         self.0.push(((bytes.start, bytes.end), outer_query(source.width)));
         Some(())
@@ -83,12 +86,12 @@ pub(crate) struct CastEdits(Vec<Edits>);
 
 impl CastEdits {
     /// Maps the position of an error back to the original text.
-    pub(crate) fn locate(&self, error: Error) -> Error {
-        self.0.iter().rev().fold(error, |error, edits| edits.locate(error))
+    pub(crate) fn map_error_position(&self, error: Error) -> Error {
+        self.0.iter().rev().fold(error, |error, edits| edits.map_error_position(error))
     }
 }
 
-fn misplaced(place: &str) -> Error {
+fn unsupported_cast_error(place: &str) -> Error {
     not_yet(&format!("a user-defined cast {place}")).with_hint("Write the cast with CAST, or call its function.")
 }
 
@@ -100,12 +103,12 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the texts that apply a cast when they stand before and after an expression.
-    fn spelling(&self, conversion: Conversion<'_>, is_explicit: bool) -> Result<(String, String)> {
+    fn cast_prefix_and_suffix(&self, conversion: OperandCast<'_>, is_explicit: bool) -> Result<(String, String)> {
         let (cast, missing_error) = (conversion.cast, || Error::internal("a part of a cast has gone"));
         let row = builtin::type_by_oid(cast.target).ok_or_else(missing_error)?;
         let target = full_name(self.catalog(), row.namespace, row.name);
         let brackets = if conversion.is_array { "[]" } else { "" };
-        let target = target.unwrap_or_else(|| qualified("pg_catalog", row.name)) + brackets;
+        let target = target.unwrap_or_else(|| qualified_name("pg_catalog", row.name)) + brackets;
         let bare = match cast.func {
             0 if has_string_side(cast) => (" CAST(".to_owned(), format!(" AS {target})")),
             0 => (" CAST(CAST(".to_owned(), format!(" AS pg_catalog.text{brackets}) AS {target})")),
@@ -113,20 +116,20 @@ impl AnalyzerCatalog {
                 return Err(not_yet("a user-defined cast function for the elements of an array"));
             }
             function => {
-                let schema = object_of(function).map_or_else(|| "pg_catalog".to_owned(), aliases::schema);
+                let schema = object_of(function).map_or_else(|| "pg_catalog".to_owned(), aliases::schema_name);
                 let row = builtin::proc_by_oid(function).ok_or_else(missing_error)?;
-                match qualified(&schema, row.name) {
+                match qualified_name(&schema, row.name) {
                     name if row.rettype == cast.target => (format!(" {name}("), ")".to_owned()),
                     name => (format!(" CAST({name}("), format!(") AS {target})")),
                 }
             }
         };
-        Ok(cast_marks::marked(bare, &target, !is_explicit))
+        Ok(cast_marks::add_marks(bare, &target, !is_explicit))
     }
 
     /// Returns the edits that write out the casts of `text`, whose parse tree is `tree`. If the flag is true, the edits
     /// only prepare the text, and the casts must be sought again.
-    fn cast_edits(&self, text: &str, mut tree: Node, subject: &Subject<'_>, env: &dyn Env) -> Result<(Edits, bool)> {
+    fn cast_edits(&self, text: &str, mut tree: Node, subject: &TypeProber<'_>, env: &dyn Env) -> Result<(Edits, bool)> {
         let chooser = CastResolver { casts: &self.casts, env };
         let types = subject.operand_types(&tree, &chooser)?;
         if types.is_empty() {
@@ -135,9 +138,9 @@ impl AnalyzerCatalog {
         let mut converted = Vec::new();
         let mut outcome = Ok(());
         subject.each_candidate(&mut tree.clone(), &chooser, &types, &mut |site, _, known_types| {
-            let is_explicit = matches!(site.rule, Rule::Target(_, rupg_analyze::Context::Explicit));
+            let is_explicit = matches!(site.rule, CoercionRule::Target(_, rupg_analyze::Context::Explicit));
             // The analyser itself converts through text, where that is written out.
-            let is_needed = |conversion: &Conversion<'_>| {
+            let is_needed = |conversion: &OperandCast<'_>| {
                 !is_explicit || conversion.cast.func != 0 || !has_string_side(conversion.cast)
             };
             let known_types = known_types.into_iter().collect::<Option<Vec<_>>>();
@@ -157,25 +160,28 @@ impl AnalyzerCatalog {
             }
         });
         outcome?;
-        let (source, tokens) = (Source::new(text)?, Tokens::new(text));
+        let (source, tokens) = (SourceEditor::new(text)?, Tokens::new(text));
         let (mut casts, mut queries) = (RangeInsertions::default(), RangeInsertions::default());
         for (operand, conversion, placement, is_explicit) in converted {
-            let unplaced = || misplaced("of this form of expression");
+            let unplaced = || unsupported_cast_error("of this form of expression");
             match placement {
-                Placement::InPlace => {
-                    casts
-                        .0
-                        .push((source.extent(&operand).ok_or_else(unplaced)?, self.spelling(conversion, is_explicit)?));
+                CastPlacement::InPlace => {
+                    casts.0.push((
+                        source.expression_span(&operand).ok_or_else(unplaced)?,
+                        self.cast_prefix_and_suffix(conversion, is_explicit)?,
+                    ));
                 }
-                Placement::Outside(query) => queries.nest(query, &tokens).ok_or_else(unplaced)?,
-                Placement::Nowhere => return Err(misplaced("of a column that its query sorts or compares")),
+                CastPlacement::Outside(query) => queries.wrap_insert_source(query, &tokens).ok_or_else(unplaced)?,
+                CastPlacement::Nowhere => {
+                    return Err(unsupported_cast_error("of a column that its query sorts or compares"));
+                }
             }
         }
         if !queries.0.is_empty() {
-            return Ok((queries.edits(), true));
+            return Ok((queries.into_edits(), true));
         }
-        casts.keep_names(&mut tree, &tokens);
-        Ok((casts.edits(), false))
+        casts.keep_output_names(&mut tree, &tokens);
+        Ok((casts.into_edits(), false))
     }
 
     /// Returns `text` with the user-defined casts written out, or `None` if it needs none. `tree_of` parses the text.
@@ -186,14 +192,14 @@ impl AnalyzerCatalog {
         &self,
         text: &str,
         tree_of: &dyn Fn(&str) -> Result<Node>,
-        subject: &Subject<'_>,
+        subject: &TypeProber<'_>,
         env: &dyn Env,
     ) -> Result<Option<(String, CastEdits)>> {
         let (mut text, mut applied, mut is_pending) = (text.to_owned(), CastEdits::default(), true);
         // A query that was put around the source of an INSERT takes its casts in place, so this ends.
         while is_pending {
             let found = self.cast_edits(&text, tree_of(&text)?, subject, env);
-            let (edits, is_preparation) = found.map_err(|error| applied.locate(error))?;
+            let (edits, is_preparation) = found.map_err(|error| applied.map_error_position(error))?;
             let Some(edited) = edits.apply(&text) else { break };
             (text, is_pending) = (edited, is_preparation);
             applied.0.push(edits);
@@ -211,7 +217,7 @@ impl AnalyzerCatalog {
         if self.casts.is_empty() || parsed.has_written_casts {
             return Ok(None);
         }
-        let runtime = Runtime::naming(session_snapshot, self);
+        let runtime = Runtime::for_analysis(session_snapshot, self);
         if !self.applies_casts(&runtime) {
             return Ok(None);
         }
@@ -230,7 +236,7 @@ impl AnalyzerCatalog {
         };
         let results = rupg_analyze::param_types(&vec![result], &runtime).unwrap_or_default();
         let declared = parameters.variable.then_some(&parameters.types[..]);
-        let subject = Subject { declared, results: &results, analyse: &analyse };
+        let subject = TypeProber { declared, results: &results, analyse: &analyse };
         let Some((text, edits)) = self.text_with_casts(&text, &parse_tree, &subject, &runtime)? else {
             return Ok(None);
         };

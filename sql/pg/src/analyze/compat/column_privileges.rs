@@ -31,7 +31,12 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
 ///
 /// Does nothing if the user has all the privileges anyway. Also does nothing if the parse tree `source` has the keyword
 /// DEFAULT, because an explicit DEFAULT does need the privilege.
-pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &AnalyzerCatalog, runtime: &Runtime<'_>) {
+pub(crate) fn exempt_defaulted_columns(
+    query: &mut Query,
+    source: Option<&Node>,
+    names: &AnalyzerCatalog,
+    runtime: &Runtime<'_>,
+) {
     if query.perms.iter().all(|perm| perm.inserted.len() < 2)
         || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())
         || source.is_some_and(has_default_keyword)
@@ -40,7 +45,7 @@ pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &An
     }
     let mut perms = std::mem::take(&mut query.perms);
     for perm in perms.iter_mut().filter(|perm| perm.required & INSERT != 0 && perm.check_as == 0 && !perm.invoker) {
-        if let Some(count) = given_columns(query, perm.relid, names, runtime) {
+        if let Some(count) = last_supplied_column(query, perm.relid, names, runtime) {
             perm.inserted.retain(|number| usize::from(number.unsigned_abs()) <= count);
         }
     }
@@ -55,7 +60,7 @@ fn has_default_keyword(statement: &Node) -> bool {
 
 /// Returns the 1-based position of the last column of `table` for which the INSERT or MERGE supplies a value other than
 /// the column's default.
-fn given_columns(query: &Query, table: u32, names: &AnalyzerCatalog, runtime: &Runtime<'_>) -> Option<usize> {
+fn last_supplied_column(query: &Query, table: u32, names: &AnalyzerCatalog, runtime: &Runtime<'_>) -> Option<usize> {
     let relation = names.catalog().relation(table)?;
     let name = full_name(names.catalog(), relation.namespace, &relation.name)?;
     let parsed = parse(&format!("INSERT INTO {name} DEFAULT VALUES")).ok()?.pop()?;
@@ -84,7 +89,7 @@ fn new_value<'a>(row: &'a Query, at: usize, table: &str) -> Option<&'a Expr> {
 }
 
 /// Makes the statement require the SELECT privilege on the columns that ON CONFLICT DO UPDATE reads from EXCLUDED.
-pub(crate) fn add_excluded(query: &mut Query, env: &dyn Env) {
+pub(crate) fn require_excluded_select(query: &mut Query, env: &dyn Env) {
     let mut perms = std::mem::take(&mut query.perms);
     for (_, write) in writes(query) {
         let read = excluded_columns(write);

@@ -43,15 +43,15 @@ impl Argument {
 
     /// Formats the value as an SQL constant, such as `(CAST('1' AS integer))`. Uses the default settings (UTC, ISO
     /// dates), so that the text is exact and means the same in every session.
-    fn constant(&self, runtime: &Runtime<'_>) -> Result<String> {
-        let text = runtime.shared_names()?.output(self.oid, &self.value, &SessionSnapshot::without_path())?;
+    fn to_sql_constant(&self, runtime: &Runtime<'_>) -> Result<String> {
+        let text = runtime.shared_catalog()?.output(self.oid, &self.value, &SessionSnapshot::without_path())?;
         let literal = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
-        Ok(format!("(CAST({literal} AS {}))", types::shown_with(self.oid, self.type_mod, runtime)))
+        Ok(format!("(CAST({literal} AS {}))", types::format_with_typmod(self.oid, self.type_mod, runtime)))
     }
 }
 
 /// Keys the values by `$1`, `$2` and so on.
-pub(crate) fn numbered(values: impl Iterator<Item = Argument>) -> Arguments {
+pub(crate) fn positional_arguments(values: impl Iterator<Item = Argument>) -> Arguments {
     values.enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
 
@@ -72,7 +72,7 @@ fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
 
 /// If `node` could refer to a function's variable or parameter, returns its location and its name split at the dots,
 /// such as `["new", "id"]` or `["$1"]`.
-pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
+pub(crate) fn variable_reference(node: &Node) -> Option<(i32, Vec<String>)> {
     match node {
         Node::ParamRef(parameter) => Some((parameter.location, vec![format!("${}", parameter.number)])),
         Node::ColumnRef(column_ref) => Some((
@@ -87,7 +87,7 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
 /// such names into parameters of `query`.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
-    each_node(&mut source, &mut |node| names.extend(reference(node)));
+    each_node(&mut source, &mut |node| names.extend(variable_reference(node)));
     visit(query, &mut |query| {
         for expr in query.exprs() {
             expr.find(0, &mut |expr, _| {
@@ -109,12 +109,13 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
         Node::ResTarget(target) if target.name.is_none() && !target.val.as_ref().is_some_and(is_star) => {
             targets.push((target.location, figure_colname(target.val.as_ref())));
         }
-        Node::SelectStmt(select) => output_names.append(&mut sorted_outputs(select)),
-        other => references.extend(reference(other)),
+        Node::SelectStmt(select) => output_names.append(&mut output_alias_locations(select)),
+        other => references.extend(variable_reference(other)),
     });
     let mut replaced = Vec::new();
     for (location, name) in references.into_iter().filter(|(location, _)| !output_names.contains(location)) {
-        let (Some(at), Some(argument), Some(last)) = (tokens.at(location), arguments.get(&name), name.last()) else {
+        let (Some(at), Some(argument), Some(last)) = (tokens.token_index(location), arguments.get(&name), name.last())
+        else {
             continue;
         };
         // For a name like `r.f`, `argument` may hold the whole row `r` rather than the field. In that case replace only
@@ -122,27 +123,28 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
         let fields = rupg_analyze::row_type_fields(runtime, argument.oid).unwrap_or_default();
         let selects = name.len() > 1 && (last == "*" || fields.iter().any(|field| field.0 == *last));
         let length = 2 * (name.len() - usize::from(selects)) - 1;
-        edits.replace(tokens.span(at..at + length), argument.constant(runtime)?);
+        edits.replace(tokens.span(at..at + length), argument.to_sql_constant(runtime)?);
         replaced.push(at);
     }
     for (location, name) in targets {
-        let Some(start) = tokens.at(location) else { continue };
+        let Some(start) = tokens.token_index(location) else { continue };
         let end = tokens.target_end(start);
         if replaced.iter().any(|at| (start..end).contains(at)) {
-            edits.append(&tokens, end - 1, format!(" AS {} ", quoted(&name)));
+            edits.insert_after(&tokens, end - 1, format!(" AS {} ", quoted(&name)));
         }
     }
     Ok(edits.apply(text).unwrap_or_else(|| text.to_owned()))
 }
 
 /// The locations of the items of ORDER BY, GROUP BY and DISTINCT ON that name an output column by its alias.
-fn sorted_outputs(select: &rupg_sql::nodes::SelectStmt) -> Vec<i32> {
+fn output_alias_locations(select: &rupg_sql::nodes::SelectStmt) -> Vec<i32> {
     let is_output = |name: &str| {
         let mut targets = select.targetList.iter().flatten();
         select.larg.is_some()
             || targets.any(|target| matches!(target, Node::ResTarget(target) if target.name.as_deref() == Some(name)))
     };
     let keys = select.sortClause.iter().chain(&select.groupClause).chain(&select.distinctClause).flatten();
-    let names = keys.filter_map(|key| reference(if let Node::SortBy(item) = key { item.node.as_ref()? } else { key }));
+    let names =
+        keys.filter_map(|key| variable_reference(if let Node::SortBy(item) = key { item.node.as_ref()? } else { key }));
     names.filter(|(_, name)| name.len() == 1 && is_output(&name[0])).map(|(location, _)| location).collect()
 }

@@ -24,7 +24,7 @@ fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
 }
 
 /// Joins `operands` with AND or OR. Flattens nested operations of the same kind, and simplifies constant operands.
-pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
+pub(super) fn make_and_or(op: BoolOp, operands: Vec<Expr>) -> Expr {
     let (decisive, mut remaining, mut null) = (op == BoolOp::Or, Vec::new(), None);
     for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
         match operand.as_const().map(Value::as_bool) {
@@ -57,7 +57,7 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
         ExprKind::Bool(BoolOp::Not, operands) if operands.len() == 1 => return operands.remove(0),
         ExprKind::Bool(op, operands) => {
             let dual = if *op == BoolOp::And { BoolOp::Or } else { BoolOp::And };
-            return connect(dual, operands.drain(..).map(negate).collect());
+            return make_and_or(dual, operands.drain(..).map(negate).collect());
         }
         ExprKind::Func(Func { oid, form: FuncForm::Operator(operator), .. })
             if let Some(row) = builtin::operator_by_oid(*operator).and_then(|row| negator(row, *oid)) =>
@@ -86,7 +86,7 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
 }
 
 /// Simplifies `x = true` to `x`, and `x = false` to `NOT x`.
-pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
+pub(super) fn simplify_boolean_equality(call: &mut Func) -> Option<Expr> {
     let (EQUAL | NOT_EQUAL, [left, right]) = (call.oid, &mut call.args[..]) else { return None };
     let (constant, other) = if left.as_const().is_some() { (left, right) } else { (right, left) };
     Some(if constant.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
@@ -94,21 +94,21 @@ pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
 
 /// Turns `ROW(a, b) IS NULL` into `a IS NULL AND b IS NULL`, and likewise for IS NOT NULL. Returns `None` if a field is
 /// itself a row, because `a IS NULL` would then wrongly test the fields of `a`.
-pub(super) fn test_fields(row: &mut Expr, wants_null: bool) -> Option<Expr> {
+pub(super) fn expand_row_null_test(row: &mut Expr, wants_null: bool) -> Option<Expr> {
     let ExprKind::Row(fields, _) = &mut row.kind else { return None };
     let test = |field: Expr| match field.as_const() {
         Some(value) => constant(value.is_null() == wants_null),
         None => Expr::new(ExprKind::NullTest(Box::new(field), wants_null), BOOL),
     };
     let is_flat = !fields.iter().any(|field| rupg_func::is_row_type(field.ty));
-    is_flat.then(|| connect(BoolOp::And, fields.drain(..).map(test).collect()))
+    is_flat.then(|| make_and_or(BoolOp::And, fields.drain(..).map(test).collect()))
 }
 
 /// Canonicalizes a folded condition: NULL becomes false, and `(a AND b) OR (a AND c)` becomes `a AND (b OR c)`.
-pub(super) fn canonical(expr: Expr) -> Expr {
+pub(super) fn canonicalize_qual(expr: Expr) -> Expr {
     let expr = match expr.kind {
         ExprKind::Bool(op @ (BoolOp::And | BoolOp::Or), operands) => {
-            connect(op, operands.into_iter().map(canonical).collect())
+            make_and_or(op, operands.into_iter().map(canonicalize_qual).collect())
         }
         _ if is_null(&expr) => return constant(false),
         _ => return expr,
@@ -118,6 +118,6 @@ pub(super) fn canonical(expr: Expr) -> Expr {
     let mut shared = arms.iter().min_by_key(|arm| arm.len()).cloned().unwrap_or_default();
     shared.retain(|part| arms.iter().all(|arm| arm.iter().any(|other| other.same(part))));
     arms.iter_mut().for_each(|arm| arm.retain(|part| !shared.iter().any(|other| other.same(part))));
-    shared.push(connect(BoolOp::Or, arms.into_iter().map(|arm| connect(BoolOp::And, arm)).collect()));
-    connect(BoolOp::And, shared)
+    shared.push(make_and_or(BoolOp::Or, arms.into_iter().map(|arm| make_and_or(BoolOp::And, arm)).collect()));
+    make_and_or(BoolOp::And, shared)
 }

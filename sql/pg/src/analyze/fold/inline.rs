@@ -28,9 +28,9 @@ const TEXT_CONCAT: (u32, u32) = (1258, 654);
 
 /// Returns the called function if it may be inlined: LANGUAGE SQL, no SECURITY DEFINER or SET, and executable by the
 /// user.
-fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> {
+fn inlinable_function<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> {
     crate::oids::object_of(call.oid)?;
-    runtime.shared_names().ok()?.catalog().function(call.oid).filter(|function| {
+    runtime.shared_catalog().ok()?.catalog().function(call.oid).filter(|function| {
         function.lang == SQL
             && !function.secdef
             && function.config.is_empty()
@@ -40,14 +40,17 @@ fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> 
 
 /// Returns the analysed body of an SQL function if it is simple enough to inline: a single query that reads no system
 /// table, locks no rows, and has no time-dependent literal such as `'today'`.
-fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
+fn inlinable_body(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
     // Do not inline a polymorphic function that has parameter defaults, because the defaults get their types only when
     // the function runs.
     let has_open_default =
         function.nargdefaults > 0 && function.argtypes.iter().any(|type_oid| is_polymorphic(*type_oid));
-    let (declared, _) = collations::of_routine(function.argtypes.len(), &types);
-    if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
+    let (declared, _) = collations::split_routine_collation(function.argtypes.len(), &types);
+    if declared.len() != function.argtypes.len()
+        || has_open_default
+        || !runtime.call_scope().transition_tables.is_empty()
+    {
         return None;
     }
     let body = SqlBody::new(function.oid, runtime)
@@ -55,7 +58,7 @@ fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) ->
         .filter(|body| body.script.statements.len() == 1 && body.script.planned(0))?;
     let statement = body.analyse(0, &types, runtime).ok()?;
     let is_plain = statement.writing_command().is_none() && !statement.locks_rows() && !body.has_time_literal.get();
-    (is_plain && Arc::ptr_eq(statement.names(), runtime.shared_names().ok()?)).then_some(statement.query)
+    (is_plain && Arc::ptr_eq(statement.names(), runtime.shared_catalog().ok()?)).then_some(statement.query)
 }
 
 fn contains(expr: &Expr, is_meant: impl Fn(&ExprKind) -> bool) -> bool {
@@ -109,7 +112,7 @@ fn count_uses(expr: &Expr, parameter: usize) -> usize {
 
 /// Replaces `$1`, `$2`, … in an inlined function body with the call's `arguments`. `depth` is the number of subquery
 /// levels between the call and `expr`.
-fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
+fn substitute_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
     expr.each_mut(depth, &mut |node, depth| {
         node.location = None;
         let ExprKind::Param(number) = node.kind else { return false };
@@ -135,22 +138,22 @@ impl ConstantFolder<'_> {
             (call.oid, call.form) = (TEXT_CONCAT.0, FuncForm::Operator(TEXT_CONCAT.1));
             return if self.is_computable(expr) { self.evaluate(expr) } else { Ok(()) };
         }
-        let may_nest = self.inlining.len() < MAX_DEPTH && !self.inlining.contains(&call.oid);
-        let Some(function) = candidate(call, self.runtime).filter(|_| may_nest) else { return Ok(()) };
+        let may_nest = self.inline_stack.len() < MAX_DEPTH && !self.inline_stack.contains(&call.oid);
+        let Some(function) = inlinable_function(call, self.runtime).filter(|_| may_nest) else { return Ok(()) };
         self.runtime.host().interrupted()?;
         let Some(mut body) = self.scalar_body(function, &call.args, expr.ty) else { return Ok(()) };
-        put_arguments(&mut body, 0, &call.args);
-        self.inlining.push(function.oid);
+        substitute_arguments(&mut body, 0, &call.args);
+        self.inline_stack.push(function.oid);
         self.fold(&mut body)
             .map_err(|error| error.with_context(format!("SQL function \"{}\" during inlining", function.name)))?;
-        self.inlining.pop();
+        self.inline_stack.pop();
         substitute(expr, body);
         Ok(())
     }
 
     /// Returns the function's body as an expression, if inlining it preserves the call's behaviour.
     fn scalar_body(&self, function: &Function, arguments: &[Expr], result: u32) -> Option<Expr> {
-        let mut query = only_query(function, arguments, self.runtime).filter(tree::is_select_list)?;
+        let mut query = inlinable_body(function, arguments, self.runtime).filter(tree::is_select_list)?;
         let body = query.targets.pop().filter(|_| query.targets.is_empty())?.expr;
         let fits = |(at, argument): (usize, &Expr)| match count_uses(&body, at + 1) {
             _ if reads_case_operand(argument) || argument.first_set_call().is_some() => false,
@@ -180,23 +183,23 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
     let is_plain = |function: &&Function| {
         function.retset && !function.strict && function.volatile != b'v' && function.rettype != oid::VOID
     };
-    let Some(function) = candidate(call, runtime).filter(is_plain) else { return Ok(None) };
+    let Some(function) = inlinable_function(call, runtime).filter(is_plain) else { return Ok(None) };
     let arguments = rupg_analyze::expand_arguments(call)?;
     let is_repeatable = |argument: &Expr| {
         !has_subplan(argument)
             && volatility(argument) < Volatility::Volatile
             && !contains(argument, |kind| matches!(kind, ExprKind::Agg(_)))
     };
-    let query = only_query(function, &arguments, runtime).filter(|_| arguments.iter().all(is_repeatable));
-    let Some(mut query) = query.filter(|query| can_stand_for(query, relation, runtime)) else { return Ok(None) };
-    query.each_expr_mut(1, &mut |expr, depth| put_arguments(expr, depth, &arguments));
+    let query = inlinable_body(function, &arguments, runtime).filter(|_| arguments.iter().all(is_repeatable));
+    let Some(mut query) = query.filter(|query| can_replace_relation(query, relation, runtime)) else { return Ok(None) };
+    query.each_expr_mut(1, &mut |expr, depth| substitute_arguments(expr, depth, &arguments));
     Ok(Some(query))
 }
 
 /// Returns true if the function body `query` can replace the call `relation` in FROM. The body must have the call's
 /// column types and no WITH clause. To rule out endless inlining, it must not itself have an inlinable function in
 /// FROM.
-fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
+fn can_replace_relation(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
     let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
     let mut fits = columns.len() == relation.columns.len()
         && columns.iter().zip(&relation.columns).all(|(column, expected)| {
@@ -205,7 +208,9 @@ fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> b
     visit(query, &mut |block| {
         let mut calls = block.relations.iter().flat_map(|item| &item.function).flat_map(|from| &from.calls);
         fits &= block.ctes.is_empty()
-            && !calls.any(|(call, _)| matches!(&call.kind, ExprKind::Func(call) if candidate(call, runtime).is_some()));
+            && !calls.any(
+                |(call, _)| matches!(&call.kind, ExprKind::Func(call) if inlinable_function(call, runtime).is_some()),
+            );
     });
     fits
 }

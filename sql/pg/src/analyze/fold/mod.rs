@@ -32,12 +32,12 @@ pub fn expression(mut expr: Expr, parameters: Option<&[Value]>, runtime: &Runtim
 /// Folds a condition, where NULL counts as false. Factors out the terms common to all arms of an OR
 /// (`canonicalize_qual`).
 pub fn condition(expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
-    expression(expr, parameters, runtime).map(boolean::canonical)
+    expression(expr, parameters, runtime).map(boolean::canonicalize_qual)
 }
 
 /// Folds the expressions of a query and of its subqueries.
 pub fn query(query: &mut Query, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<()> {
-    ConstantFolder::new(parameters, runtime).query(query)
+    ConstantFolder::new(parameters, runtime).fold_query(query)
 }
 
 struct ConstantFolder<'a> {
@@ -46,7 +46,7 @@ struct ConstantFolder<'a> {
     /// The operand of the enclosing CASE, if it is a constant.
     case_operand: Option<Value>,
     /// The oids of the functions that are currently being inlined, innermost last.
-    inlining: Vec<u32>,
+    inline_stack: Vec<u32>,
 }
 
 /// Moves an expression out of `expr`, and leaves a NULL constant in its place.
@@ -96,24 +96,24 @@ fn volatility(expr: &Expr) -> Volatility {
 impl<'a> ConstantFolder<'a> {
     fn new(parameters: Option<&'a [Value]>, runtime: &'a Runtime<'a>) -> Self {
         runtime.activate();
-        ConstantFolder { parameters, runtime, case_operand: None, inlining: Vec::new() }
+        ConstantFolder { parameters, runtime, case_operand: None, inline_stack: Vec::new() }
     }
 
-    fn query(&mut self, query: &mut Query) -> Result<()> {
+    fn fold_query(&mut self, query: &mut Query) -> Result<()> {
         query.exprs_mut().into_iter().try_for_each(|expr| self.fold(expr))?;
         let mut items = Vec::from_iter(&mut query.from);
         while let Some(item) = items.pop() {
             if let FromItem::Join(join) = item {
-                join.on = join.on.take().map(boolean::canonical);
+                join.on = join.on.take().map(boolean::canonicalize_qual);
                 items.extend([&mut join.left, &mut join.right]);
             }
         }
-        query.filter = query.filter.take().map(boolean::canonical);
+        query.filter = query.filter.take().map(boolean::canonicalize_qual);
         query
             .relations
             .iter_mut()
             .filter_map(|relation| relation.subquery.as_deref_mut())
-            .try_for_each(|inner| self.query(inner))
+            .try_for_each(|inner| self.fold_query(inner))
     }
 
     fn fold(&mut self, expr: &mut Expr) -> Result<()> {
@@ -125,15 +125,17 @@ impl<'a> ConstantFolder<'a> {
                 }
             }
             ExprKind::CaseTest => expr.kind = self.case_operand.clone().map_or(ExprKind::CaseTest, ExprKind::Const),
-            ExprKind::Func(_) => self.call(expr)?,
-            ExprKind::Bool(BoolOp::And | BoolOp::Or, _) => self.connective(expr)?,
-            ExprKind::Case(_) => self.case(expr)?,
-            ExprKind::Coalesce(_) => self.coalesce(expr)?,
+            ExprKind::Func(_) => self.fold_call(expr)?,
+            ExprKind::Bool(BoolOp::And | BoolOp::Or, _) => self.fold_and_or(expr)?,
+            ExprKind::Case(_) => self.fold_case(expr)?,
+            ExprKind::Coalesce(_) => self.fold_coalesce(expr)?,
             // Fold only the operands: the per-field comparisons must remain operator calls.
-            ExprKind::RowCompare(comparison) => comparison.ops.iter_mut().try_for_each(|field| self.operands(field))?,
+            ExprKind::RowCompare(comparison) => {
+                comparison.ops.iter_mut().try_for_each(|field| self.fold_operands(field))?
+            }
             ExprKind::SubLink(link) => {
                 link.test.iter_mut().try_for_each(|test| self.fold(test))?;
-                self.query(&mut link.query)?;
+                self.fold_query(&mut link.query)?;
             }
             // `CaseTest` is normally the placeholder for the operand of a CASE. In an array cast, a subscript or a
             // field assignment it means an array element or the old value instead, so do not substitute a CASE operand
@@ -147,18 +149,18 @@ impl<'a> ConstantFolder<'a> {
                 }
             }
             ExprKind::Subscript(_) | ExprKind::FieldStore(_) => {
-                self.with_case_operand(None, |folder| folder.operands(expr))?;
+                self.with_case_operand(None, |folder| folder.fold_operands(expr))?;
                 self.simplify(expr)?;
             }
             _ => {
-                self.operands(expr)?;
+                self.fold_operands(expr)?;
                 self.simplify(expr)?;
             }
         }
         Ok(())
     }
 
-    fn operands(&mut self, expr: &mut Expr) -> Result<()> {
+    fn fold_operands(&mut self, expr: &mut Expr) -> Result<()> {
         let (mut is_operand, mut result) = (false, Ok(()));
         expr.each_mut(0, &mut |node, _| {
             if is_operand && result.is_ok() {
@@ -190,7 +192,7 @@ impl<'a> ConstantFolder<'a> {
             ExprKind::CoerceViaIo(operand, _) if is_null(operand) && tree::base_type(expr.ty) == expr.ty => {
                 Some(take(operand))
             }
-            ExprKind::NullTest(operand, wants_null) => boolean::test_fields(operand, *wants_null),
+            ExprKind::NullTest(operand, wants_null) => boolean::expand_row_null_test(operand, *wants_null),
             ExprKind::FieldSelect(row, at) => match &mut row.kind {
                 ExprKind::Row(fields, _) => fields.get_mut(*at).filter(|field| field.ty == expr.ty).map(take),
                 ExprKind::JoinRow(row) => row.fields.get_mut(*at).filter(|field| field.ty == expr.ty).map(take),
@@ -233,7 +235,7 @@ impl<'a> ConstantFolder<'a> {
             && (self.runtime.host().statements().is_some() || !tree::behaviour(expr).1)
     }
 
-    fn call(&mut self, expr: &mut Expr) -> Result<()> {
+    fn fold_call(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
         if let Cow::Owned(arguments) = rupg_analyze::expand_arguments(call)? {
             call.args = arguments;
@@ -245,7 +247,7 @@ impl<'a> ConstantFolder<'a> {
         };
         if row.strict && call.args.iter().any(is_null) {
             expr.kind = ExprKind::Const(Value::Null);
-        } else if let Some(simpler) = boolean::without_comparison(call) {
+        } else if let Some(simpler) = boolean::simplify_boolean_equality(call) {
             substitute(expr, simpler);
         } else if self.is_computable(expr) {
             self.evaluate(expr)?;
@@ -256,7 +258,7 @@ impl<'a> ConstantFolder<'a> {
     }
 
     /// Folds AND and OR. Operands after one that decides the result are not folded, so they cannot raise errors.
-    fn connective(&mut self, expr: &mut Expr) -> Result<()> {
+    fn fold_and_or(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Bool(op, operands) = take(expr).kind else { return Ok(()) };
         let mut folded = Vec::with_capacity(operands.len());
         for mut operand in operands {
@@ -267,12 +269,12 @@ impl<'a> ConstantFolder<'a> {
             }
             folded.push(operand);
         }
-        substitute(expr, boolean::connect(op, folded));
+        substitute(expr, boolean::make_and_or(op, folded));
         Ok(())
     }
 
     /// Folds a CASE. Unreachable arms are dropped without being folded, so they cannot raise errors.
-    fn case(&mut self, expr: &mut Expr) -> Result<()> {
+    fn fold_case(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Case(case) = &mut expr.kind else { return Ok(()) };
         case.arg.iter_mut().try_for_each(|operand| self.fold(operand))?;
         let operand =
@@ -299,7 +301,7 @@ impl<'a> ConstantFolder<'a> {
         Ok(())
     }
 
-    fn coalesce(&mut self, expr: &mut Expr) -> Result<()> {
+    fn fold_coalesce(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Coalesce(operands) = &mut expr.kind else { return Ok(()) };
         for mut operand in std::mem::take(operands) {
             self.fold(&mut operand)?;

@@ -7,34 +7,34 @@ use rupg_sql::nodes::{CreateRangeStmt, DefineStmt, DropStmt, Node, ObjectType};
 
 use crate::{
     Address, AnalyzerCatalog, DefinitionOutcome, Object, ObjectKind, SessionSnapshot,
-    catalog::collations::{UserCollation, not_collatable},
+    catalog::collations::{UserCollation, not_collatable_error},
     collation::{Collation, CollationDefinition, Collator, DEFAULT, LocaleProvider, ViewColumn, predefined},
-    ddl::policy::words,
+    ddl::policy::name_parts,
     functions::collations,
     oids::{self, object_of},
     parse::{
         collate,
-        copy::{CopyOptionValue, option},
-        parsed::{ParsedStatement, not_yet, qualified},
+        copy::{CopyOptionValue, read_option},
+        parsed::{ParsedStatement, not_yet, qualified_name},
     },
     runtime::Runtime,
 };
 
 /// Returns the parts of the dotted name that a statement has as its object.
-fn name_in(object: Option<&Node>) -> Vec<String> {
-    if let Some(Node::List(parts)) = object { words(parts) } else { Vec::new() }
+fn object_name_parts(object: Option<&Node>) -> Vec<String> {
+    if let Some(Node::List(parts)) = object { name_parts(parts) } else { Vec::new() }
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+fn invalid_definition_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_OBJECT_DEFINITION, message.into())
 }
 
-fn literal(text: &str) -> String {
+fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
 /// Reads the options of CREATE COLLATION, other than FROM.
-fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
+fn parse_definition(create: &DefineStmt) -> Result<CollationDefinition> {
     const OPTIONS: [&str; 6] = ["provider", "locale", "lc_collate", "lc_ctype", "deterministic", "version"];
     let mut values: [Option<String>; 6] = Default::default();
     for node in create.definition.iter().flatten() {
@@ -48,8 +48,8 @@ fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
         let Some(at) = OPTIONS.iter().position(|candidate| *candidate == name) else {
             return Err(syntax(format!("collation attribute \"{name}\" not recognized")));
         };
-        let value = match (&element.arg, option(node).map(|option| option.value)) {
-            (Some(Node::TypeName(name)), _) => words(&name.names).join("."),
+        let value = match (&element.arg, read_option(node).map(|option| option.value)) {
+            (Some(Node::TypeName(name)), _) => name_parts(&name.names).join("."),
             (_, Some(CopyOptionValue::Text(text))) => text,
             _ => "true".to_owned(),
         };
@@ -63,8 +63,8 @@ fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
             .with_detail("LOCALE cannot be specified together with LC_COLLATE or LC_CTYPE."));
     }
     let name = provider.unwrap_or_else(|| "libc".to_owned());
-    let provider =
-        LocaleProvider::named(&name).ok_or_else(|| invalid(format!("unrecognized collation provider: {name}")))?;
+    let provider = LocaleProvider::named(&name)
+        .ok_or_else(|| invalid_definition_error(format!("unrecognized collation provider: {name}")))?;
     let is_deterministic = match deterministic.map(|value| value.to_ascii_lowercase()).as_deref() {
         None | Some("true" | "on" | "1") => true,
         Some("false" | "off" | "0") => false,
@@ -72,9 +72,9 @@ fn definition_in(create: &DefineStmt) -> Result<CollationDefinition> {
     };
     let locale = match (locale, provider, collate, ctype) {
         (Some(locale), ..) => locale,
-        (_, LocaleProvider::Icu, ..) => return Err(invalid("parameter \"locale\" must be specified")),
-        (_, _, None, _) => return Err(invalid("parameter \"lc_collate\" must be specified")),
-        (.., None) => return Err(invalid("parameter \"lc_ctype\" must be specified")),
+        (_, LocaleProvider::Icu, ..) => return Err(invalid_definition_error("parameter \"locale\" must be specified")),
+        (_, _, None, _) => return Err(invalid_definition_error("parameter \"lc_collate\" must be specified")),
+        (.., None) => return Err(invalid_definition_error("parameter \"lc_ctype\" must be specified")),
         (_, _, Some(collate), Some(ctype)) if collate == ctype => collate,
         _ => return Err(not_yet("a collation with different LC_COLLATE and LC_CTYPE")),
     };
@@ -100,24 +100,24 @@ impl AnalyzerCatalog {
                 return self.create_collation(create, id, session_snapshot).map(Some);
             }
             Node::RenameStmt(rename) if rename.renameType == KIND => (
-                self.user_collation(&name_in(rename.object.as_ref()), session_snapshot)?,
+                self.resolve_user_collation(&object_name_parts(rename.object.as_ref()), session_snapshot)?,
                 None,
                 rename.newname.as_deref(),
             ),
             Node::AlterObjectSchemaStmt(alter) if alter.objectType == KIND => (
-                self.user_collation(&name_in(alter.object.as_ref()), session_snapshot)?,
+                self.resolve_user_collation(&object_name_parts(alter.object.as_ref()), session_snapshot)?,
                 alter.newschema.as_deref(),
                 None,
             ),
             Node::CommentStmt(comment) if comment.objtype == KIND => {
-                let oid = self.user_collation(&name_in(comment.object.as_ref()), session_snapshot)?;
+                let oid = self.resolve_user_collation(&object_name_parts(comment.object.as_ref()), session_snapshot)?;
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
                 self.catalog_mut().set_description(ObjRef::new(PG_COLLATION, oid), text);
                 return Ok(Some(DefinitionOutcome { changed: Vec::from_iter(object_of(oid)), ..Default::default() }));
             }
             // REFRESH VERSION has nothing to do, because each index records the version of its keys.
             Node::AlterCollationStmt(alter) => {
-                self.find_collation(&words(&alter.collname), &session_snapshot.schemas)?;
+                self.find_collation(&name_parts(&alter.collname), &session_snapshot.schemas)?;
                 let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "version has not changed").as_notice();
                 return Ok(Some(DefinitionOutcome { notices: vec![notice], ..Default::default() }));
             }
@@ -136,14 +136,14 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the name of a user-defined collation to its oid. Fails with 0A000 for a predefined one.
-    fn user_collation(&self, name: &[String], session_snapshot: &SessionSnapshot) -> Result<u32> {
+    fn resolve_user_collation(&self, name: &[String], session_snapshot: &SessionSnapshot) -> Result<u32> {
         let oid = self.find_collation(name, &session_snapshot.schemas)?.oid;
         object_of(oid).map(|_| oid).ok_or_else(|| not_yet("a change of a predefined collation"))
     }
 
     /// Returns the oid of the user-defined collation that the object of ALTER COLLATION names.
     pub(crate) fn altered_collation(&self, object: &Node, session_snapshot: &SessionSnapshot) -> Result<u32> {
-        self.user_collation(&name_in(Some(object)), session_snapshot)
+        self.resolve_user_collation(&object_name_parts(Some(object)), session_snapshot)
     }
 
     fn check_schema(&self, schema: &str) -> Result<()> {
@@ -151,7 +151,7 @@ impl AnalyzerCatalog {
         let exists = match schema {
             "pg_catalog" => true,
             "public" => !catalog.schema_dropped(oids::PUBLIC),
-            _ => catalog.schema_by_name(schema).is_some() && !crate::catalog::aliases::is_schema(schema),
+            _ => catalog.schema_by_name(schema).is_some() && !crate::catalog::aliases::is_alias_schema(schema),
         };
         let missing = || Error::new(SqlState::UNDEFINED_SCHEMA, format!("schema \"{schema}\" does not exist"));
         exists.then_some(()).ok_or_else(missing)
@@ -163,7 +163,7 @@ impl AnalyzerCatalog {
         id: u32,
         session_snapshot: &SessionSnapshot,
     ) -> Result<DefinitionOutcome> {
-        let mut parts = words(&create.defnames);
+        let mut parts = name_parts(&create.defnames);
         let name = parts.pop().unwrap_or_default();
         let first = || session_snapshot.schemas.iter().find(|schema| !schema.starts_with("pg_temp_")).cloned();
         let unselected = || Error::new(SqlState::UNDEFINED_SCHEMA, "no schema has been selected to create in");
@@ -172,13 +172,13 @@ impl AnalyzerCatalog {
         let definition = match &create.definition[..] {
             [Some(Node::DefElem(from))] if from.defname.as_deref() == Some("from") => {
                 let name = match &from.arg {
-                    Some(Node::TypeName(name)) => words(&name.names),
-                    other => name_in(other.as_ref()),
+                    Some(Node::TypeName(name)) => name_parts(&name.names),
+                    other => object_name_parts(other.as_ref()),
                 };
                 let copied = self.collation_definition(self.find_collation(&name, &session_snapshot.schemas)?.oid);
-                copied.cloned().ok_or_else(|| invalid("collation \"default\" cannot be copied"))?
+                copied.cloned().ok_or_else(|| invalid_definition_error("collation \"default\" cannot be copied"))?
             }
-            _ => definition_in(create)?,
+            _ => parse_definition(create)?,
         };
         let collation = Collation::new(oids::oid_of_relation(id), &definition)?;
         if self.find_collation(&[schema.clone(), name.clone()], &[]).is_ok() {
@@ -206,10 +206,10 @@ impl AnalyzerCatalog {
         let oid = oids::oid_of_relation(id);
         let Some(object) = self.collations.objects.get(&oid) else { return Vec::new() };
         let (name, CollationDefinition { provider, locale, is_deterministic }) =
-            (qualified(&object.schema, &object.name), &object.definition);
-        let options = format!("provider = {}, locale = {}", provider.name(), literal(locale));
+            (qualified_name(&object.schema, &object.name), &object.definition);
+        let options = format!("provider = {}, locale = {}", provider.name(), quote_literal(locale));
         let comment = self.catalog().description(ObjRef::new(PG_COLLATION, oid));
-        let comment = comment.map(|text| format!("COMMENT ON COLLATION {name} IS {}", literal(text)));
+        let comment = comment.map(|text| format!("COMMENT ON COLLATION {name} IS {}", quote_literal(text)));
         let create = format!("CREATE COLLATION {name} ({options}, deterministic = {is_deterministic})");
         [create].into_iter().chain(comment).collect()
     }
@@ -221,15 +221,15 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<(Vec<Address>, Vec<Error>)> {
         let (mut addresses, mut notices) = (Vec::new(), Vec::new());
-        for name in drop.objects.iter().map(|object| name_in(object.as_ref())) {
-            match self.user_collation(&name, session_snapshot) {
+        for name in drop.objects.iter().map(|object| object_name_parts(object.as_ref())) {
+            match self.resolve_user_collation(&name, session_snapshot) {
                 Ok(oid) => addresses.push(Address::new(PG_COLLATION, oid)),
                 Err(error) if drop.missing_ok && error.state() == SqlState::UNDEFINED_OBJECT => {
                     let is_known = |schema: &&String| {
                         matches!(schema.as_str(), "public" | "pg_catalog")
                             || self.catalog().schema_by_name(schema).is_some()
                     };
-                    notices.push(super::dependencies::skipping(&match name
+                    notices.push(super::dependencies::skipping_notice(&match name
                         .iter()
                         .nth_back(1)
                         .filter(|qualifier| !is_known(qualifier))
@@ -262,7 +262,7 @@ impl AnalyzerCatalog {
             _ => None,
         };
         let Some(clause) = clause else { return Ok(None) };
-        let found = self.find_collation(&words(&clause.collname), &session_snapshot.schemas);
+        let found = self.find_collation(&name_parts(&clause.collname), &session_snapshot.schemas);
         let found = found.map_err(|error| error.with_position(usize::try_from(clause.location).ok()))?;
         clause.collname = vec![Some(Node::String("default".into()))];
         Ok(Some(found))
@@ -273,9 +273,9 @@ impl AnalyzerCatalog {
         for option in range.params.iter().flatten() {
             if let Node::DefElem(option) = option
                 && let (Some("collation"), Some(Node::TypeName(name))) = (option.defname.as_deref(), &option.arg)
-                && !collate::is_basic(&words(&name.names))
+                && !collate::is_rupg_collation(&name_parts(&name.names))
             {
-                self.find_collation(&words(&name.names), &session_snapshot.schemas)?;
+                self.find_collation(&name_parts(&name.names), &session_snapshot.schemas)?;
                 return Err(not_yet("a range type over texts in the order of a locale"));
             }
         }
@@ -285,7 +285,7 @@ impl AnalyzerCatalog {
     /// Fails with 0A000 if `changed` has a range type in addition to this catalog whose bounds are not in byte order.
     /// The rupg library compares the bounds of ranges itself.
     pub(crate) fn check_range_collation(&self, changed: &Catalog) -> Result<()> {
-        crate::catalog::types::use_names(self);
+        crate::catalog::types::install_catalog_types(self);
         let new = changed.types().filter(|row| self.catalog().type_by_oid(row.oid).is_none());
         for row in new {
             if let Some(RangePart::Range(range)) = &row.range
@@ -301,7 +301,7 @@ impl AnalyzerCatalog {
 
     /// Returns the collator of the values of a type, which may be rows, unless a column gives them another collation.
     pub fn type_collator(&self, type_oid: u32) -> Option<Collator> {
-        crate::catalog::types::use_names(self);
+        crate::catalog::types::install_catalog_types(self);
         collations::collator_of_type(type_oid, self)
     }
 
@@ -321,10 +321,10 @@ impl AnalyzerCatalog {
         name: Option<&[String]>,
         schemas: &[String],
     ) -> Result<Option<Collation>> {
-        crate::catalog::types::use_names(self);
+        crate::catalog::types::install_catalog_types(self);
         let explicit_collation = name.map(|name| self.find_collation(name, schemas)).transpose()?;
         match (self.type_collation(type_oid), explicit_collation) {
-            (None, Some(_)) => Err(not_collatable(type_oid)),
+            (None, Some(_)) => Err(not_collatable_error(type_oid)),
             (of_type, explicit_collation) => Ok(explicit_collation.or(of_type)),
         }
     }
@@ -363,12 +363,12 @@ impl AnalyzerCatalog {
         else {
             return Ok(Vec::new());
         };
-        let runtime = Runtime::naming(session_snapshot, self);
+        let runtime = Runtime::for_analysis(session_snapshot, self);
         let Some(mut query) = rupg_analyze::view_query(&runtime, oid)? else { return Ok(Vec::new()) };
-        let targets = collations::put_in(&mut query, self, &runtime, || session_snapshot.schemas.clone())?;
+        let targets = collations::apply_to_query(&mut query, self, &runtime, || session_snapshot.schemas.clone())?;
         if let Some((_, column)) = targets.iter().zip(&view.columns).find(|(collation, _)| collation.is_conflict()) {
             let message = format!("could not determine which collation to use for view column \"{}\"", column.name);
-            return Err(collations::runtime::indeterminate(message));
+            return Err(collations::runtime::indeterminate_error(message));
         }
         let column = |(collation, target): (&collations::ExprCollation, &rupg_analyze::Target)| ViewColumn {
             collation: collation.collation().map(|collation| collation.oid),
@@ -384,7 +384,7 @@ impl AnalyzerCatalog {
             self.collations.objects.iter().map(|(oid, object)| (*oid, object.schema.clone(), object.name.clone()));
         let (all, others) = (Vec::from_iter(built_in.chain(of_users)), self.catalog().next_oid());
         for (oid, schema, name) in all {
-            let namespace = self.namespace(&schema)?;
+            let namespace = self.ensure_schema(&schema)?;
             let (owner, provider, encoding, (libc_locale, locale, version)) =
                 (oids::OWNER, b'c', -1, Default::default());
             let row = rupg_catalog::Collation {

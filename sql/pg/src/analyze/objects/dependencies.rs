@@ -67,11 +67,11 @@ impl Address {
     }
 
     /// Converts the rupg library's object reference. A system column maps to the whole relation.
-    pub(crate) fn of(object: ObjRef) -> Self {
+    pub(crate) fn from_obj_ref(object: ObjRef) -> Self {
         Address { class: object.class, oid: object.oid, column: object.sub.try_into().unwrap_or(0) }
     }
 
-    fn inside(self) -> ObjRef {
+    fn to_obj_ref(self) -> ObjRef {
         ObjRef { class: self.class, oid: self.oid, sub: self.column as i32 }
     }
 }
@@ -107,7 +107,7 @@ impl ParsedStatement {
     /// Returns the details of a DROP statement, or `None` for any other statement.
     pub fn dropping(&self) -> Option<DropStatement> {
         if let Node::DropSubscriptionStmt(drop) = &self.node {
-            let unqualified = Some((Class::Subscription, vec![crate::ddl::policy::text(&drop.subname)]));
+            let unqualified = Some((Class::Subscription, vec![crate::ddl::policy::text_or_empty(&drop.subname)]));
             let (if_exists, cascade) = (drop.missing_ok, drop.behavior == DropBehavior::DROP_CASCADE);
             return Some(DropStatement { relations: None, unqualified, if_exists, cascade, concurrently: false });
         }
@@ -120,7 +120,7 @@ impl ParsedStatement {
             .into_iter()
             .find(|candidate| candidate.object_type() == drop.removeType);
         Some(DropStatement {
-            unqualified: unqualified.map(|class| (class, crate::ddl::policy::words(&drop.objects))),
+            unqualified: unqualified.map(|class| (class, crate::ddl::policy::name_parts(&drop.objects))),
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
             if_exists: drop.missing_ok,
             concurrently: drop.concurrent,
@@ -130,7 +130,7 @@ impl ParsedStatement {
 }
 
 /// Returns the notice of IF EXISTS for the error `message`.
-pub(in crate::analyze) fn skipping(message: &str) -> Error {
+pub(in crate::analyze) fn skipping_notice(message: &str) -> Error {
     Error::new(rupg_common::SqlState::SUCCESSFUL_COMPLETION, format!("{message}, skipping")).as_notice()
 }
 
@@ -153,7 +153,7 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
         .chain(catalog.ts_dictionaries().map(|row| (PG_TS_DICT, row.oid)));
     let is_part = |address: &Address| {
         let mut rows = catalog.depends().iter();
-        rows.any(|row| row.kind == DependencyKind::Internal && row.object == address.inside())
+        rows.any(|row| row.kind == DependencyKind::Internal && row.object == address.to_obj_ref())
     };
     let addresses = all.filter(|(_, oid)| object_of(*oid).is_some_and(&is_wanted));
     addresses.map(|(class, oid)| Address::new(class, oid)).filter(|address| !is_part(address)).collect()
@@ -163,7 +163,7 @@ impl AnalyzerCatalog {
     /// Returns the catalog addresses (catalog oid and row oid) of the object with this id. There may be several: an
     /// operator class also has its family, and an operator may have its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
-        if let Some(cast) = self.cast(id) {
+        if let Some(cast) = self.cast_by_id(id) {
             return vec![Address::new(PG_CAST, cast.oid)];
         }
 
@@ -181,11 +181,11 @@ impl AnalyzerCatalog {
     /// Returns the `pg_depend` rows of the object with this id, and of whatever was created along with it, such as an
     /// array type. A table column is identified by its 1-based position, not counting dropped columns.
     pub fn dependencies(&self, id: u32) -> Vec<Dependency> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let rows = self.catalog().depends().iter().filter(|row| room.contains(&row.object.oid));
         let dependency = |row: &rupg_catalog::Depend| Dependency {
-            dependent: Address::of(row.object),
-            referenced: Address::of(row.referenced),
+            dependent: Address::from_obj_ref(row.object),
+            referenced: Address::from_obj_ref(row.referenced),
             kind: row.kind,
         };
         rows.map(dependency).chain(self.cast_dependencies(id)).collect()
@@ -215,16 +215,16 @@ impl AnalyzerCatalog {
             if let Node::DropStmt(one) = &mut one.node {
                 (one.objects, one.behavior) = (vec![name.clone()], DropBehavior::DROP_CASCADE);
             }
-            let mut outcome = match after.run(&one, session_snapshot) {
+            let mut outcome = match after.run_ddl(&one, session_snapshot) {
                 Err(error) if drop.missing_ok && error.state() == rupg_common::SqlState::UNDEFINED_SCHEMA => {
-                    vec![skipping(error.message())]
+                    vec![skipping_notice(error.message())]
                 }
                 other => other?,
             };
             let left = addresses(after.catalog(), |_| true);
             let is_schema = drop.removeType == ObjectType::OBJECT_SCHEMA;
             let deleted = before.iter().filter(|old| !left.contains(old) && (old.class == PG_NAMESPACE) == is_schema);
-            let reach = |old: &&Address| self.catalog().deletions(&[old.inside()]).map_or(0, |all| all.len());
+            let reach = |old: &&Address| self.catalog().deletions(&[old.to_obj_ref()]).map_or(0, |all| all.len());
             let public = after.catalog().schema_dropped(PUBLIC) && !self.catalog().schema_dropped(PUBLIC);
             match deleted.max_by_key(reach).copied().or(public.then(|| Address::new(PG_NAMESPACE, PUBLIC))) {
                 Some(address) => named.push(address),
@@ -242,14 +242,14 @@ impl AnalyzerCatalog {
     pub fn without(&self, part: Address) -> Result<AnalyzerCatalog> {
         let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
         let deleted =
-            catalog.deletions(&[part.inside()]).map_err(|_| Error::internal("a part cannot be dropped alone"))?;
+            catalog.deletions(&[part.to_obj_ref()]).map_err(|_| Error::internal("a part cannot be dropped alone"))?;
         catalog.remove(&deleted)?;
         names.set_catalog(catalog);
         Ok(names)
     }
 
     /// Returns the name of a relation, type, function or operator, qualified as needed under the search path `schemas`.
-    pub(crate) fn name_at(&self, address: Address, schemas: &[String]) -> Option<String> {
+    pub(crate) fn object_name(&self, address: Address, schemas: &[String]) -> Option<String> {
         let aliases = [
             (PG_CLASS, oid::REGCLASS),
             (PG_TYPE, oid::REGTYPE),
@@ -264,7 +264,7 @@ impl AnalyzerCatalog {
     /// Describes an object as PostgreSQL's messages do, such as `column a of table t`. Names are qualified unless they
     /// are on the search path `schemas`. Returns `None` for an unknown address.
     pub fn described(&self, address: Address, schemas: &[String]) -> Option<String> {
-        let (catalog, name) = (self.catalog(), || self.name_at(address, schemas));
+        let (catalog, name) = (self.catalog(), || self.object_name(address, schemas));
         let on = |relation: u32| self.described(Address::relation(relation), schemas);
         Some(match address.class {
             PG_CLASS if address.column != 0 => {
@@ -278,10 +278,10 @@ impl AnalyzerCatalog {
             },
             PG_TYPE => format!("type {}", name()?),
             PG_CAST | PG_STATISTIC_EXT | PG_TS_CONFIG | PG_TS_DICT | PG_TS_TEMPLATE => {
-                self.described_generated(address, schemas)?
+                self.describe_generated_object(address, schemas)?
             }
-            PG_OPCLASS | PG_OPFAMILY | PG_AMOP | PG_AMPROC => self.described_generated(address, schemas)?,
-            PG_COLLATION => format!("collation {}", self.shown_collation(address.oid, schemas)),
+            PG_OPCLASS | PG_OPFAMILY | PG_AMOP | PG_AMPROC => self.describe_generated_object(address, schemas)?,
+            PG_COLLATION => format!("collation {}", self.collation_display_name(address.oid, schemas)),
             PG_PROC => format!("function {}", name()?),
             PG_OPERATOR => format!("operator {}", name()?),
             PG_CONSTRAINT => format!("constraint {}", catalog.constraint(address.oid)?.name),

@@ -11,7 +11,7 @@ use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::source::scope::strings,
     oids::object_of,
-    parse::parsed::{qualified, quoted},
+    parse::parsed::{qualified_name, quoted},
     runtime::Runtime,
 };
 
@@ -48,7 +48,7 @@ impl AnalyzerCatalog {
     /// Returns the oid of a domain's constraint. Fails with 42704 if the domain or the constraint does not exist.
     fn find_domain_constraint(&self, domain: &List, name: &str, session_snapshot: &SessionSnapshot) -> Result<u32> {
         let text = Vec::from_iter(strings(domain).map(quoted)).join(".");
-        let found = rupg_analyze::parse_type(&text, &Runtime::naming(session_snapshot, self))?;
+        let found = rupg_analyze::parse_type(&text, &Runtime::for_analysis(session_snapshot, self))?;
         let (type_oid, _) = found.map_err(|error| error.with_position(None))?;
         let constraint = self.catalog().constraints_of_domain(type_oid).find(|candidate| candidate.name == name);
         constraint.map(|constraint| constraint.oid).ok_or_else(|| {
@@ -58,17 +58,17 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the statement that marks the constraint `name` of the domain `id` as not valid.
-    pub(crate) fn not_valid_mark(&self, id: u32, name: &str) -> Option<String> {
-        let domain = self.object(id).map(|object| qualified(&object.schema, &object.name))?;
+    pub(crate) fn not_valid_statement(&self, id: u32, name: &str) -> Option<String> {
+        let domain = self.object(id).map(|object| qualified_name(&object.schema, &object.name))?;
         Some(format!("ALTER DOMAIN {domain} ADD CONSTRAINT {} CHECK (true) NOT VALID", quoted(name)))
     }
 
     /// Returns the marks for all constraints of the domain `id` that are not valid. Any other object has none.
-    pub(crate) fn not_valid_marks(&self, id: u32) -> Vec<String> {
+    pub(crate) fn not_valid_statements(&self, id: u32) -> Vec<String> {
         let constraints = self
             .catalog()
             .constraints()
             .filter(|constraint| !constraint.validated && object_of(constraint.domain) == Some(id));
-        constraints.filter_map(|constraint| self.not_valid_mark(id, &constraint.name)).collect()
+        constraints.filter_map(|constraint| self.not_valid_statement(id, &constraint.name)).collect()
     }
 }

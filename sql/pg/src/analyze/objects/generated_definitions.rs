@@ -12,7 +12,7 @@ use crate::{
     Address, AnalyzerCatalog, ObjectKind, ParsedStatement, SessionSnapshot,
     ddl::access::Class,
     oids::{PG_CATALOG, object_of, oid_of_relation},
-    parse::parsed::{name_of, qualified},
+    parse::parsed::{name_of, qualified_name},
     runtime::Runtime,
 };
 
@@ -51,7 +51,7 @@ impl ObjectKind {
 }
 
 /// Returns the kind, the schema's oid and the name of the statistics object or text search object with this id.
-pub(crate) fn identity(catalog: &Catalog, id: u32) -> Option<(ObjectKind, u32, &str)> {
+pub(crate) fn object_identity(catalog: &Catalog, id: u32) -> Option<(ObjectKind, u32, &str)> {
     let oid = oid_of_relation(id);
     (catalog.stat_ext(oid).map(|row| (ObjectKind::Statistics, row.namespace, row.name.as_str())))
         .or(catalog.ts_config(oid).map(|row| (ObjectKind::TextSearchConfiguration, row.namespace, row.name.as_str())))
@@ -61,7 +61,7 @@ pub(crate) fn identity(catalog: &Catalog, id: u32) -> Option<(ObjectKind, u32, &
 impl AnalyzerCatalog {
     /// Runs a DDL statement that the rupg library cannot run as it is, and returns its notices. Returns `None` for any
     /// other statement.
-    pub(crate) fn run_beside_rupg(
+    pub(crate) fn run_non_rupg_ddl(
         &mut self,
         parsed: &ParsedStatement,
         session_snapshot: &SessionSnapshot,
@@ -84,7 +84,7 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the oid of each user-defined object of these kinds, with a text that changes whenever the object does.
-    pub(crate) fn generated_rows(&self) -> Vec<(u32, String)> {
+    pub(crate) fn generated_fingerprints(&self) -> Vec<(u32, String)> {
         let catalog = self.catalog();
         let is_own = |oid: u32| object_of(oid).is_some();
         let configuration = |row: &rupg_catalog::TsConfig| {
@@ -101,7 +101,7 @@ impl AnalyzerCatalog {
     pub(crate) fn generated_statements(&self, id: u32) -> Result<Vec<String>> {
         let missing_error = || Error::internal(format!("object {id} has gone"));
         let (object, oid) = (self.object(id).ok_or_else(missing_error)?, oid_of_relation(id));
-        let name = qualified(&object.schema, &object.name);
+        let name = qualified_name(&object.schema, &object.name);
         match object.kind {
             ObjectKind::Cast => self.cast_statement(id).map(|text| vec![text]).ok_or_else(missing_error),
             ObjectKind::OperatorClass | ObjectKind::OperatorFamily => {
@@ -113,7 +113,7 @@ impl AnalyzerCatalog {
                 let target = target.map(|target| format!("ALTER STATISTICS {name} SET STATISTICS {target}"));
                 Ok(std::iter::once(create).chain(target).collect())
             }
-            _ => text_search::statements(self.catalog(), oid, &name).ok_or_else(missing_error),
+            _ => text_search::create_statements(self.catalog(), oid, &name).ok_or_else(missing_error),
         }
     }
 
@@ -158,7 +158,7 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the words after COMMENT ON for one of these objects; `None` for any other address.
-    pub(crate) fn generated_subject(&self, address: Address) -> Option<String> {
+    pub(crate) fn generated_comment_target(&self, address: Address) -> Option<String> {
         let id = object_of(address.oid)?;
         let keyword = match address.class {
             PG_CAST => {
@@ -170,11 +170,11 @@ impl AnalyzerCatalog {
             PG_TS_DICT => "TEXT SEARCH DICTIONARY",
             _ => return None,
         };
-        self.object(id).map(|object| format!("{keyword} {}", qualified(&object.schema, &object.name)))
+        self.object(id).map(|object| format!("{keyword} {}", qualified_name(&object.schema, &object.name)))
     }
 
     /// Describes one of these objects, or a text search template, like PostgreSQL's messages.
-    pub(crate) fn described_generated(&self, address: Address, schemas: &[String]) -> Option<String> {
+    pub(crate) fn describe_generated_object(&self, address: Address, schemas: &[String]) -> Option<String> {
         if address.class == PG_CAST {
             let (source, target) = self.cast_type_names(object_of(address.oid)?, schemas)?;
             return Some(format!("cast from {source} to {target}"));
@@ -184,20 +184,20 @@ impl AnalyzerCatalog {
     }
 
     /// Resolves the name of one of these objects, except a cast. Returns `None` for any other class.
-    pub(crate) fn find_generated(
+    pub(crate) fn find_generated_object(
         &self,
         class: Class,
         name: &Node,
         session_snapshot: &SessionSnapshot,
     ) -> Option<Result<u32>> {
-        if let Some(class) = text_search::class_of(class.object_type()) {
+        if let Some(class) = text_search::system_table_oid(class.object_type()) {
             return Some(self.find_text_search(class, Some(name), session_snapshot));
         }
         if let Some(found) = self.altered_class_or_family(class.object_type(), name, session_snapshot) {
             return Some(found.map(|object| object.oid));
         }
         let (Class::Statistics, Node::List(parts)) = (class, name) else { return None };
-        let ((schema, name), runtime) = (name_of(parts), Runtime::naming(session_snapshot, self));
+        let ((schema, name), runtime) = (name_of(parts), Runtime::for_analysis(session_snapshot, self));
         let path = match &schema {
             Some(schema) => Vec::from_iter(runtime.namespace(schema)),
             None => [vec![PG_CATALOG], Env::search_path(&runtime)].concat(),

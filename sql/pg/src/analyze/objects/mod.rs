@@ -32,7 +32,7 @@ use rupg_sql::{
 };
 use rupg_types::oid;
 
-use self::generated_definitions::identity;
+use self::generated_definitions::object_identity;
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::{
@@ -144,7 +144,7 @@ pub struct DefinitionOutcome {
 
 /// One catalog row of an object or table. Rows are compared before and after a DDL statement to find what changed.
 #[derive(PartialEq)]
-enum Entry {
+enum CatalogRow {
     Schema(Schema),
     Relation(Box<Relation>),
     Type(Type),
@@ -157,28 +157,28 @@ enum Entry {
 
 /// Returns the catalog rows of all tables and other objects, grouped by `(is_table, id)`. Comparing two such maps shows
 /// what a DDL statement has changed.
-fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
-    let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
-    let mut add = |oid: u32, entry: Entry| {
+fn rows_by_object(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<CatalogRow>> {
+    let mut found: BTreeMap<(bool, u32), Vec<CatalogRow>> = BTreeMap::new();
+    let mut add = |oid: u32, entry: CatalogRow| {
         let table = table_of(oid).map(|id| (true, id));
         if let Some(owner_key) = object_of(oid).map(|id| (false, id)).or(table) {
             found.entry(owner_key).or_default().push(entry);
         }
     };
-    catalog.schemas().for_each(|schema| add(schema.oid, Entry::Schema(schema.clone())));
-    catalog.relations().for_each(|relation| add(relation.oid, Entry::Relation(Box::new(relation.clone()))));
-    catalog.types().for_each(|row| add(row.oid, Entry::Type(row.clone())));
-    catalog.functions().for_each(|function| add(function.oid, Entry::Function(function.clone())));
-    catalog.operators().for_each(|operator| add(operator.oid, Entry::Operator(operator.clone())));
+    catalog.schemas().for_each(|schema| add(schema.oid, CatalogRow::Schema(schema.clone())));
+    catalog.relations().for_each(|relation| add(relation.oid, CatalogRow::Relation(Box::new(relation.clone()))));
+    catalog.types().for_each(|row| add(row.oid, CatalogRow::Type(row.clone())));
+    catalog.functions().for_each(|function| add(function.oid, CatalogRow::Function(function.clone())));
+    catalog.operators().for_each(|operator| add(operator.oid, CatalogRow::Operator(operator.clone())));
     catalog.triggers().filter(|trigger| !trigger.internal).for_each(|trigger| {
-        add(trigger.oid, Entry::Trigger(trigger.clone()));
+        add(trigger.oid, CatalogRow::Trigger(trigger.clone()));
     });
-    catalog.rules().filter(|rule| rule.event != VIEWS).for_each(|rule| add(rule.oid, Entry::Rule(rule.clone())));
-    catalog.opclasses().for_each(|class| add(class.oid, Entry::Other(format!("{class:?}"))));
-    catalog.opfamilies().for_each(|family| add(family.oid, Entry::Other(format!("{family:?}"))));
-    catalog.aggregates().for_each(|aggregate| add(aggregate.function, Entry::Other(format!("{aggregate:?}"))));
+    catalog.rules().filter(|rule| rule.event != VIEWS).for_each(|rule| add(rule.oid, CatalogRow::Rule(rule.clone())));
+    catalog.opclasses().for_each(|class| add(class.oid, CatalogRow::Other(format!("{class:?}"))));
+    catalog.opfamilies().for_each(|family| add(family.oid, CatalogRow::Other(format!("{family:?}"))));
+    catalog.aggregates().for_each(|aggregate| add(aggregate.function, CatalogRow::Other(format!("{aggregate:?}"))));
     let of_domains = catalog.constraints().filter(|constraint| constraint.domain != 0);
-    of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
+    of_domains.for_each(|constraint| add(constraint.domain, CatalogRow::Other(constraint.name.clone())));
     for (subject, text) in catalog.descriptions() {
         let owner = match subject.class {
             // Attribute a constraint's comment to the constraint's table or domain. Check that the constraint still
@@ -190,14 +190,14 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
             }
             _ => Some(subject.oid),
         };
-        owner.into_iter().for_each(|owner| add(owner, Entry::Other(format!("{subject:?}: {text}"))));
+        owner.into_iter().for_each(|owner| add(owner, CatalogRow::Other(format!("{subject:?}: {text}"))));
     }
     found
 }
 
 /// Returns true if `error` says that the analyser cannot cast a function's result column, because ORDER BY, GROUP BY or
 /// DISTINCT uses that column.
-pub(crate) fn is_sorted_cast(error: &Error) -> bool {
+pub(crate) fn is_sort_column_cast_error(error: &Error) -> bool {
     error.message().starts_with("a cast of a sorted column")
 }
 
@@ -223,8 +223,8 @@ const POLYMORPHIC: [&[u32]; 4] = [
 
 /// Fails with 42P13 if a new function has a polymorphic result without a matching argument, like PostgreSQL's
 /// `check_valid_polymorphic_signature`.
-fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
-    let room = oids::of_object(id);
+fn check_polymorphic_result(catalog: &Catalog, id: u32) -> Result<()> {
+    let room = oids::object_oid_range(id);
     let Some(function) = catalog.functions().find(|function| room.contains(&function.oid)) else { return Ok(()) };
     let output_types = function.allargtypes.iter().zip(&function.argmodes);
     let output_types =
@@ -248,7 +248,7 @@ fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
 
 /// Checks that replaying a stored statement of object `id` has changed no other function or view. Such a change means
 /// that a name in the statement resolved to the wrong object, and fails with 42725.
-fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
+fn check_others_unchanged(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
     let is_other = |oid: u32| object_of(oid) != Some(id);
     let function = before.functions().find(|old| is_other(old.oid) && after.function(old.oid) != Some(old));
     let is_same = |old: &Relation, new: &Relation| {
@@ -269,7 +269,7 @@ fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
 
 /// Reconstructs the kind, name and dependencies of object `id` from its catalog rows.
 fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
-    let room = oids::of_object(id);
+    let room = oids::object_oid_range(id);
     let schema = |oid: u32| match oid {
         2200 => "public".to_owned(),
         11 => "pg_catalog".to_owned(),
@@ -320,7 +320,9 @@ fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
         .or_else(of_rule)
         .or_else(of_type)
         .or_else(function)
-        .or_else(|| identity(catalog, id).map(|(kind, namespace, name)| (kind, schema(namespace), name.to_owned())))
+        .or_else(|| {
+            object_identity(catalog, id).map(|(kind, namespace, name)| (kind, schema(namespace), name.to_owned()))
+        })
         .or_else(operator)
         .or_else(class)?;
     let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced.oid);
@@ -410,7 +412,7 @@ impl AnalyzerCatalog {
         // schema, and the schema is then needed.
         missing_schemas
             .iter()
-            .for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
+            .for_each(|schema| _ = self.run_ddl_text(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 
@@ -455,15 +457,15 @@ impl AnalyzerCatalog {
     ) -> Result<()> {
         let session_snapshot = SessionSnapshot { schemas: path.to_vec(), ..SessionSnapshot::default() };
         let others = self.catalog().next_oid();
-        self.catalog_mut().set_next_oid(oids::of_object(id).start);
+        self.catalog_mut().set_next_oid(oids::object_oid_range(id).start);
         for parsed in statements {
             if self.define_collation(&parsed, id, &session_snapshot)?.is_some() {
                 continue;
             }
             self.add_aliases(parsed.text())?;
             let before = Arc::clone(self.catalog());
-            self.run(&parsed, &session_snapshot.clone().with_markers(parsed.text()))?;
-            check_confined(id, &before, self.catalog())?;
+            self.run_ddl(&parsed, &session_snapshot.clone().with_markers(parsed.text()))?;
+            check_others_unchanged(id, &before, self.catalog())?;
         }
         // Record the view as its own owner. For each table read through a view, the analyser reports only the view's
         // owner (in `check_as`). With this trick, the privilege checks learn which view it was.
@@ -480,7 +482,7 @@ impl AnalyzerCatalog {
     pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
         let catalog = self.catalog();
         let Some(oid) = catalog
-            .function(oids::of_object(id).start)
+            .function(oids::object_oid_range(id).start)
             .filter(|function| !function.src.is_empty())
             .map(|function| function.oid)
         else {
@@ -529,12 +531,12 @@ impl AnalyzerCatalog {
             }
         }
         crate::compat::version::lenient_definitions::check(&parsed.node)?;
-        let before = entries(self.catalog());
-        self.catalog_mut().set_next_oid(oids::of_object(id).start);
-        let before = self.with_generated(before);
-        let notices = self.run(parsed, session_snapshot)?;
-        check_results(self.catalog(), id)?;
-        let after = self.with_generated(entries(self.catalog()));
+        let before = rows_by_object(self.catalog());
+        self.catalog_mut().set_next_oid(oids::object_oid_range(id).start);
+        let before = self.with_generated_rows(before);
+        let notices = self.run_ddl(parsed, session_snapshot)?;
+        check_polymorphic_result(self.catalog(), id)?;
+        let after = self.with_generated_rows(rows_by_object(self.catalog()));
         let mut defined = DefinitionOutcome { notices, made: self.object(id), ..DefinitionOutcome::default() };
         for (of, rows) in &before {
             match (*of, after.get(of)) {
@@ -572,7 +574,7 @@ impl AnalyzerCatalog {
         }
         let mut names = self.clone();
         session_snapshot.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
-        names.run(&parsed, session_snapshot).err()
+        names.run_ddl(&parsed, session_snapshot).err()
     }
 
     /// Adds a temporary function whose body is the code of a DO statement. Returns a SELECT that calls the function.
@@ -581,7 +583,7 @@ impl AnalyzerCatalog {
         use crate::parse::plpgsql::{INLINE_NAME as NAME, inline_code, validate_inline};
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
         let code = inline_code(code)?;
-        validate_inline(code, parsed.source().0, &Runtime::naming(session_snapshot, self))?;
+        validate_inline(code, parsed.source().0, &Runtime::for_analysis(session_snapshot, self))?;
         // Choose a dollar-quote tag that does not occur in the code.
         let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
@@ -608,32 +610,43 @@ impl AnalyzerCatalog {
         schema_name.or((row.namespace == oids::PUBLIC).then_some("public"))
     }
 
-    /// Adds the objects whose definitions are generated to the result of [`entries`].
-    fn with_generated(&self, mut found: BTreeMap<(bool, u32), Vec<Entry>>) -> BTreeMap<(bool, u32), Vec<Entry>> {
-        for (id, text) in self.generated_rows().into_iter().filter_map(|(oid, text)| Some((object_of(oid)?, text))) {
-            found.entry((false, id)).or_default().push(Entry::Other(text));
+    /// Adds the objects whose definitions are generated to the result of [`rows_by_object`].
+    fn with_generated_rows(
+        &self,
+        mut found: BTreeMap<(bool, u32), Vec<CatalogRow>>,
+    ) -> BTreeMap<(bool, u32), Vec<CatalogRow>> {
+        for (id, text) in
+            self.generated_fingerprints().into_iter().filter_map(|(oid, text)| Some((object_of(oid)?, text)))
+        {
+            found.entry((false, id)).or_default().push(CatalogRow::Other(text));
         }
         found
     }
 
     /// Applies one DDL statement to this catalog, and returns its notices.
-    pub(crate) fn run(&mut self, parsed: &ParsedStatement, session_snapshot: &SessionSnapshot) -> Result<Vec<Error>> {
-        if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(session_snapshot, self))? {
-            return self.run(&corrected, session_snapshot).map_err(|error| edits.locate(error));
+    pub(crate) fn run_ddl(
+        &mut self,
+        parsed: &ParsedStatement,
+        session_snapshot: &SessionSnapshot,
+    ) -> Result<Vec<Error>> {
+        if let Some((corrected, edits)) =
+            parsed.with_workarounds(&[], || Runtime::for_analysis(session_snapshot, self))?
+        {
+            return self.run_ddl(&corrected, session_snapshot).map_err(|error| edits.map_error_position(error));
         }
         if let Some((written, edits)) = self.with_casts(parsed, &rupg_analyze::Params::default(), session_snapshot)? {
-            return self.run(&written, session_snapshot).map_err(|error| edits.locate(error));
+            return self.run_ddl(&written, session_snapshot).map_err(|error| edits.map_error_position(error));
         }
-        if let Some(notices) = self.run_beside_rupg(parsed, session_snapshot)? {
+        if let Some(notices) = self.run_non_rupg_ddl(parsed, session_snapshot)? {
             return Ok(notices);
         }
         if let (Node::CreateFunctionStmt(create), true) = (&parsed.node, session_snapshot.check_bodies) {
             crate::parse::number_syntax::check_body(create)?;
         }
         let mut changed = Catalog::clone(self.catalog());
-        let runtime = Runtime::naming(session_snapshot, self);
+        let runtime = Runtime::for_analysis(session_snapshot, self);
         let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));
-        let linked = extensions::linked(&parsed.node);
+        let linked = extensions::recognize_native_object(&parsed.node);
         let with_default = self.with_base_default(&parsed.node, session_snapshot);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
         let mut node = node.clone();
@@ -646,13 +659,18 @@ impl AnalyzerCatalog {
         if defined.result.is_err() && (is_unchecked_function || matches!(node, Node::RuleStmt(_))) {
             let mut writable = self.clone();
             let mut catalog = with_writable_views(self.catalog())?;
-            late_arbiters::assume(&mut catalog, node, parsed.text(), &Runtime::naming(session_snapshot, self));
+            late_arbiters::add_placeholder_arbiters(
+                &mut catalog,
+                node,
+                parsed.text(),
+                &Runtime::for_analysis(session_snapshot, self),
+            );
             writable.set_catalog(if is_unchecked_function { without_rules(&catalog)? } else { catalog });
             changed = Catalog::clone(self.catalog());
             defined = rupg_analyze::define(
                 node,
                 parsed.text(),
-                &Runtime::naming(session_snapshot, &writable),
+                &Runtime::for_analysis(session_snapshot, &writable),
                 &mut changed,
                 OWNER,
             );
@@ -662,7 +680,7 @@ impl AnalyzerCatalog {
         if let (Node::CreateFunctionStmt(create), Err(_), true) =
             (&parsed.node, &defined.result, session_snapshot.check_bodies)
         {
-            return self.run_then_check(parsed, create, session_snapshot);
+            return self.create_then_validate(parsed, create, session_snapshot);
         }
         defined.result.map_err(pg15::worded)?;
         if matches!(node, Node::CreateRangeStmt(_)) {
@@ -670,16 +688,16 @@ impl AnalyzerCatalog {
             operator_classes::check_range_classes(&changed)?;
         }
         self.set_domain_collation(&changed, collation);
-        detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
+        detached.map_or(Ok(()), |detached| detached.restore(&mut changed))?;
         let rules = crate::collation::LetterRules::of_collation(self.collations.default);
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed, rules))?;
-        extensions::base_type::catalog::check(&parsed.node, &changed)?;
+        extensions::base_type::catalog::check_supported_use(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
         let extended: &AnalyzerCatalog = self;
-        if let Some((oid, view)) =
-            crate::compat::views::view_columns::corrected(&parsed.node, || Runtime::naming(session_snapshot, extended))
-        {
+        if let Some((oid, view)) = crate::compat::views::view_columns::renamed_view_definition(&parsed.node, || {
+            Runtime::for_analysis(session_snapshot, extended)
+        }) {
             self.catalog_mut().set_view_text(oid, view.text, view.path)?;
         }
         Ok(defined
@@ -693,17 +711,17 @@ impl AnalyzerCatalog {
     }
 
     /// Creates a function first and validates its body afterwards, so that the body may call the function itself.
-    fn run_then_check(
+    fn create_then_validate(
         &mut self,
         parsed: &ParsedStatement,
         create: &CreateFunctionStmt,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Vec<Error>> {
         let mut extended = self.clone();
-        let notices = extended.run(parsed, &SessionSnapshot { check_bodies: false, ..session_snapshot.clone() })?;
+        let notices = extended.run_ddl(parsed, &SessionSnapshot { check_bodies: false, ..session_snapshot.clone() })?;
         let mut plain = extended.clone();
         plain.set_catalog(without_rules(extended.catalog())?);
-        let runtime = Runtime::naming(session_snapshot, &plain);
+        let runtime = Runtime::for_analysis(session_snapshot, &plain);
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = extended.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
@@ -722,7 +740,7 @@ impl AnalyzerCatalog {
         // - a result column used by ORDER BY cannot be cast (a call wraps the body in a query that does the cast);
         // - no unique index matches ON CONFLICT (the index may be created before the call).
         let waits_for_call =
-            |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
+            |error: &Error| is_sort_column_cast_error(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;
         drop(runtime);
         *self = extended;

@@ -17,11 +17,11 @@ use rupg_sql::nodes::{Node, OPCLASS_ITEM_FUNCTION, ObjectType};
 
 use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, ParsedStatement, SessionSnapshot,
-    ddl::policy::words,
+    ddl::policy::name_parts,
     extensions,
     functions::partition_classes::user_class,
-    oids::{PG_CATALOG, PUBLIC, object_of, of_object, oid_of_relation, table_of},
-    parse::parsed::{name_of, not_yet, parse, qualified, quoted},
+    oids::{PG_CATALOG, PUBLIC, object_of, object_oid_range, oid_of_relation, table_of},
+    parse::parsed::{name_of, not_yet, parse, qualified_name, quoted},
     runtime::Runtime,
     values::index_classes::{BTREE, HASH, METHODS},
 };
@@ -66,21 +66,21 @@ impl Address {
 }
 
 /// The members that are stored with one class or family.
-struct Members<'a> {
+struct FamilyMembers<'a> {
     operators: Vec<&'a AmOp>,
     functions: Vec<&'a AmProc>,
 }
 
-impl<'a> Members<'a> {
+impl<'a> FamilyMembers<'a> {
     /// Returns the members of `family` that are a part of `class`, or of no class if that is `None`.
-    fn of(catalog: &'a Catalog, family: u32, class: Option<u32>) -> Self {
+    fn from_catalog(catalog: &'a Catalog, family: u32, class: Option<u32>) -> Self {
         let is_own = |member: ObjRef| {
             let mut rows = catalog.depends().iter().filter(|row| row.object == member && row.kind == DepKind::Internal);
             rows.find(|row| row.referenced.class == PG_OPCLASS).map(|row| row.referenced.oid) == class
         };
         let operators = catalog.amops().filter(|row| row.family == family && is_own(ObjRef::new(PG_AMOP, row.oid)));
         let functions = catalog.amprocs().filter(|row| row.family == family && is_own(ObjRef::new(PG_AMPROC, row.oid)));
-        let mut members = Members { operators: operators.collect(), functions: functions.collect() };
+        let mut members = FamilyMembers { operators: operators.collect(), functions: functions.collect() };
         members.operators.sort_by_key(|row| (row.left, row.right, row.strategy));
         members.functions.sort_by_key(|row| (row.left, row.right, row.number));
         members
@@ -112,13 +112,14 @@ fn method_name(method: u32) -> &'static str {
 
 /// Returns the qualified name of a built-in or user-defined operator family.
 fn family_name(catalog: &Catalog, oid: u32) -> Option<String> {
-    let family_name = catalog.opfamily(oid).map(|row| qualified(schema_name(catalog, row.namespace), &row.name));
-    family_name.or_else(|| builtin::named_by_oid(Named::Opfamily, oid).map(|row| qualified("pg_catalog", row.name)))
+    let family_name = catalog.opfamily(oid).map(|row| qualified_name(schema_name(catalog, row.namespace), &row.name));
+    family_name
+        .or_else(|| builtin::named_by_oid(Named::Opfamily, oid).map(|row| qualified_name("pg_catalog", row.name)))
 }
 
 /// Returns PostgreSQL 15's error for a statement with a support function whose number its access method does not have.
 /// Later versions have one more number for btree and for GiST.
-fn invalid_function_number(node: &Node) -> Option<Error> {
+fn function_number_error(node: &Node) -> Option<Error> {
     let (method, items) = match node {
         Node::CreateOpClassStmt(create) => (&create.amname, &create.items),
         Node::AlterOpFamilyStmt(alter) => (&alter.amname, &alter.items),
@@ -219,8 +220,8 @@ impl AnalyzerCatalog {
         if let Some(method) = method.filter(|method| extensions::access_method(method).is_some()) {
             return Err(not_yet(&format!("a user-defined operator class or family for access method {method}")));
         }
-        self.catalog_mut().set_next_oid(of_object(id).start);
-        match (self.run(parsed, session_snapshot), invalid_function_number(&parsed.node)) {
+        self.catalog_mut().set_next_oid(object_oid_range(id).start);
+        match (self.run_ddl(parsed, session_snapshot), function_number_error(&parsed.node)) {
             (Ok(_), invalid) => invalid.map_or(Ok(()), Err),
             (Err(error), _) if error.state() != SqlState::INVALID_OBJECT_DEFINITION => Err(error),
             (Err(_), Some(invalid)) => Err(invalid),
@@ -255,7 +256,7 @@ impl AnalyzerCatalog {
         let (kind, namespace, name, members, own_types) = match user_class(catalog, oid) {
             Some(class) => {
                 let (members, own_types) =
-                    (Members::of(catalog, class.family, Some(oid)), [class.intype, class.keytype]);
+                    (FamilyMembers::from_catalog(catalog, class.family, Some(oid)), [class.intype, class.keytype]);
                 (
                     ObjectKind::OperatorClass,
                     class.namespace,
@@ -270,7 +271,7 @@ impl AnalyzerCatalog {
                     ObjectKind::OperatorFamily,
                     family.namespace,
                     &family.name,
-                    Members::of(catalog, oid, None),
+                    FamilyMembers::from_catalog(catalog, oid, None),
                     Vec::new(),
                 )
             }
@@ -291,18 +292,21 @@ impl AnalyzerCatalog {
     pub(crate) fn class_or_family_statements(&self, id: u32) -> Option<Vec<String>> {
         let (catalog, oid) = (self.catalog(), oid_of_relation(id));
         let Some(class) = user_class(catalog, oid) else {
-            let (family, items) = (self.class_or_family_name(oid)?, self.items(&Members::of(catalog, oid, None))?);
+            let (family, items) = (
+                self.class_or_family_name(oid)?,
+                self.member_clauses(&FamilyMembers::from_catalog(catalog, oid, None))?,
+            );
             let add = (!items.is_empty()).then(|| format!("ALTER {family} ADD {}", items.join(", ")));
             return Some(std::iter::once(format!("CREATE {family}")).chain(add).collect());
         };
-        let mut items = self.items(&Members::of(catalog, class.family, Some(oid)))?;
+        let mut items = self.member_clauses(&FamilyMembers::from_catalog(catalog, class.family, Some(oid)))?;
         let stored = if class.keytype == 0 { class.intype } else { class.keytype };
-        items.push(format!("STORAGE {}", self.name_at(Address::new(PG_TYPE, stored), &[])?));
+        items.push(format!("STORAGE {}", self.object_name(Address::new(PG_TYPE, stored), &[])?));
         Some(vec![format!(
             "CREATE OPERATOR CLASS {}{} FOR TYPE {} USING {} FAMILY {} AS {}",
-            qualified(schema_name(catalog, class.namespace), &class.name),
+            qualified_name(schema_name(catalog, class.namespace), &class.name),
             if class.default { " DEFAULT" } else { "" },
-            self.name_at(Address::new(PG_TYPE, class.intype), &[])?,
+            self.object_name(Address::new(PG_TYPE, class.intype), &[])?,
             method_name(class.method),
             family_name(catalog, class.family)?,
             items.join(", ")
@@ -310,10 +314,10 @@ impl AnalyzerCatalog {
     }
 
     /// Returns the OPERATOR and FUNCTION clauses that declare `members`.
-    fn items(&self, members: &Members<'_>) -> Option<Vec<String>> {
+    fn member_clauses(&self, members: &FamilyMembers<'_>) -> Option<Vec<String>> {
         let catalog = self.catalog();
         let types = |left: u32, right: u32| {
-            let [left, right] = [left, right].map(|type_oid| self.name_at(Address::new(PG_TYPE, type_oid), &[]));
+            let [left, right] = [left, right].map(|type_oid| self.object_name(Address::new(PG_TYPE, type_oid), &[]));
             Some(format!("({}, {})", left?, right?))
         };
         let operator = |row: &&AmOp| {
@@ -330,7 +334,7 @@ impl AnalyzerCatalog {
             Some(format!("OPERATOR {} {schema}.{name} {types}{}", row.strategy, order.unwrap_or_default()))
         };
         let function = |row: &&AmProc| {
-            let name = self.name_at(Address::new(PG_PROC, row.function), &[])?;
+            let name = self.object_name(Address::new(PG_PROC, row.function), &[])?;
             Some(format!("FUNCTION {} {} {name}", row.number, types(row.left, row.right)?))
         };
         members.operators.iter().map(operator).chain(members.functions.iter().map(function)).collect()
@@ -342,7 +346,7 @@ impl AnalyzerCatalog {
         let class = catalog.opclass(oid).map(|row| ("CLASS", row.namespace, &row.name, row.method));
         let (keyword, namespace, name, method) =
             class.or_else(|| catalog.opfamily(oid).map(|row| ("FAMILY", row.namespace, &row.name, row.method)))?;
-        let name = qualified(schema_name(catalog, namespace), name);
+        let name = qualified_name(schema_name(catalog, namespace), name);
         Some(format!("OPERATOR {keyword} {name} USING {}", method_name(method)))
     }
 
@@ -356,7 +360,7 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Option<u32> {
         let (catalog, (schema, name), runtime) =
-            (self.catalog(), name_of(name), Runtime::naming(session_snapshot, self));
+            (self.catalog(), name_of(name), Runtime::for_analysis(session_snapshot, self));
         let path = match &schema {
             Some(schema) => Vec::from_iter(runtime.namespace(schema)),
             None if session_snapshot.schemas.iter().any(|schema| schema == "pg_catalog") => Env::search_path(&runtime),
@@ -397,7 +401,7 @@ impl AnalyzerCatalog {
             return undefined(format!("access method \"{method}\" does not exist"));
         };
         let Some(oid) = self.find_class_or_family(system_table, method_oid, name, session_snapshot) else {
-            let name = words(name).join(".");
+            let name = name_parts(name).join(".");
             return undefined(format!("{noun} \"{name}\" does not exist for access method \"{method}\""));
         };
         Some(match object_of(oid).and_then(|id| self.class_or_family(id)) {

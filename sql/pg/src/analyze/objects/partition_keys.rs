@@ -42,7 +42,7 @@ impl AnalyzerCatalog {
         // The strategy and a parenthesis precede the first element.
         let mut end = 1;
         for element in spec.partParams.iter().flatten() {
-            end = tokens.until(end + 1, &[","]);
+            end = tokens.scan_until(end + 1, &[","]);
             let Node::PartitionElem(element) = element else { continue };
             let alias = name_of(&element.opclass).0.and_then(|schema| aliases::ids(&format!("{schema}.c")).pop_first());
             let found = alias.map(oid_of_relation);
@@ -52,7 +52,7 @@ impl AnalyzerCatalog {
             if class.default {
                 return Err(not_yet("a user-defined default operator class in a partition key"));
             }
-            let schema = aliases::schema(object_of(class.oid).unwrap_or_default());
+            let schema = aliases::schema_name(object_of(class.oid).unwrap_or_default());
             let start = (end + 1).saturating_sub(2 * element.opclass.len());
             edits.replace(tokens.span(start..end), format!("{schema}.{}", quoted(&class.name)));
             classes.push(Address::new(PG_OPCLASS, class.oid));

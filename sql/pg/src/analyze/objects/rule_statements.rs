@@ -21,21 +21,21 @@ use crate::{
 /// The name of the rule that holds a view's query.
 const VIEW_RULE: &str = "_RETURN";
 
-fn invalid(message: impl Into<String>) -> Error {
+fn invalid_definition_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
 }
 
-fn parts(name: &RangeVar) -> Vec<&str> {
+fn name_parts(name: &RangeVar) -> Vec<&str> {
     name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()).collect()
 }
 
 /// Fails with 0A000 for RETURNING in a rule that cannot have it. The one allowed clause is no longer in `rule`.
-fn check_returning_place(rule: &RuleStmt) -> Result<()> {
+fn check_returning_allowed(rule: &RuleStmt) -> Result<()> {
     let mut actions = rule.actions.clone();
     let count = actions
         .iter_mut()
         .flatten()
-        .filter_map(rule_returning::Write::of)
+        .filter_map(rule_returning::WriteParts::from_node)
         .filter(|write| write.returning.is_some())
         .count();
     let message = match count {
@@ -52,7 +52,7 @@ fn check_returning_place(rule: &RuleStmt) -> Result<()> {
 fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>) -> Result<()> {
     let mut columns = relation.columns.iter().filter(|column| !column.dropped);
     for (number, entry) in (1..).zip(list.targets.iter().filter(|target| !target.junk).map(|target| &target.expr)) {
-        let column = columns.next().ok_or_else(|| invalid("RETURNING list has too many entries"))?;
+        let column = columns.next().ok_or_else(|| invalid_definition_error("RETURNING list has too many entries"))?;
         let (property, modifiers) = match entry.ty == column.ty {
             false => ("type", [-1, -1]),
             true if entry.typmod == column.typmod || entry.typmod.min(column.typmod) < 0 => continue,
@@ -60,29 +60,29 @@ fn check_returning_list(list: &Query, relation: &Relation, runtime: &Runtime<'_>
         };
         let type_name = |type_oid: u32, modifier: i32| match modifier {
             -1 => types::shown(type_oid),
-            _ => types::shown_with(type_oid, modifier, runtime),
+            _ => types::format_with_typmod(type_oid, modifier, runtime),
         };
         let (actual, expected) = (type_name(entry.ty, modifiers[0]), type_name(column.ty, modifiers[1]));
-        return Err(invalid(format!(
+        return Err(invalid_definition_error(format!(
             "RETURNING list's entry {number} has different {property} from column \"{}\"",
             column.name
         ))
         .with_detail(format!("RETURNING list entry has type {actual}, but column has type {expected}.")));
     }
-    columns.next().map_or(Ok(()), |_| Err(invalid("RETURNING list has too few entries")))
+    columns.next().map_or(Ok(()), |_| Err(invalid_definition_error("RETURNING list has too few entries")))
 }
 
 impl AnalyzerCatalog {
     /// Returns the relation with this possibly qualified name. Fails with 42P01 if there is none.
-    fn rule_holder(&self, name: &[&str], session_snapshot: &SessionSnapshot) -> Result<Relation> {
-        let oid = rupg_analyze::relation_by_names(&Runtime::naming(session_snapshot, self), name)?;
+    fn resolve_rule_relation(&self, name: &[&str], session_snapshot: &SessionSnapshot) -> Result<Relation> {
+        let oid = rupg_analyze::relation_by_names(&Runtime::for_analysis(session_snapshot, self), name)?;
         let message = || format!("relation \"{}\" does not exist", name.join("."));
         let found = oid.and_then(|oid| self.catalog().relation(oid)).cloned();
         found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, message()))
     }
 
     /// Returns the rule on INSERT, UPDATE or DELETE with this name. Fails with 42704 if there is none.
-    fn named_rule(&self, relation: &Relation, name: &str) -> Result<Rule> {
+    fn find_rule(&self, relation: &Relation, name: &str) -> Result<Rule> {
         let message = || format!("rule \"{name}\" for relation \"{}\" does not exist", relation.name);
         let found = self.catalog().rule_by_name(relation.oid, name).filter(|rule| rule.event != VIEWS).cloned();
         found.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, message()))
@@ -96,8 +96,10 @@ impl AnalyzerCatalog {
     ) -> Result<bool> {
         match statement {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_RULE => {
-                let relation =
-                    self.rule_holder(&rename.relation.as_deref().map(parts).unwrap_or_default(), session_snapshot)?;
+                let relation = self.resolve_rule_relation(
+                    &rename.relation.as_deref().map(name_parts).unwrap_or_default(),
+                    session_snapshot,
+                )?;
                 let (old, new) = (rename.subname.as_deref(), rename.newname.as_deref());
                 self.rename_rule(&relation, old.unwrap_or_default(), new.unwrap_or_default()).map(|()| true)
             }
@@ -105,24 +107,27 @@ impl AnalyzerCatalog {
                 let Some(Node::List(object)) = &comment.object else { return Ok(false) };
                 let mut names = Vec::from_iter(strings(object));
                 let name = names.pop().unwrap_or_default();
-                let relation = self.rule_holder(&names, session_snapshot)?;
+                let relation = self.resolve_rule_relation(&names, session_snapshot)?;
                 if name == VIEW_RULE && relation.view.is_some() {
                     return Err(not_yet("COMMENT ON the rule _RETURN of a view"));
                 }
-                let rule = ObjRef::new(PG_REWRITE, self.named_rule(&relation, name)?.oid);
+                let rule = ObjRef::new(PG_REWRITE, self.find_rule(&relation, name)?.oid);
                 let text = comment.comment.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
                 self.catalog_mut().set_description(rule, text);
                 Ok(true)
             }
             Node::RuleStmt(rule) if rule.event == CmdType::CMD_SELECT => {
-                match self.rule_holder(&rule.relation.as_deref().map(parts).unwrap_or_default(), session_snapshot) {
+                match self.resolve_rule_relation(
+                    &rule.relation.as_deref().map(name_parts).unwrap_or_default(),
+                    session_snapshot,
+                ) {
                     Ok(table) if table.view.is_none() => {
                         Err(not_yet("converting a table to a view with a rule ON SELECT"))
                     }
                     _ => Ok(false),
                 }
             }
-            Node::RuleStmt(rule) => check_returning_place(rule).map(|()| false),
+            Node::RuleStmt(rule) => check_returning_allowed(rule).map(|()| false),
             _ => Ok(false),
         }
     }
@@ -130,14 +135,17 @@ impl AnalyzerCatalog {
     fn rename_rule(&mut self, relation: &Relation, old: &str, new: &str) -> Result<()> {
         let is_view = relation.view.is_some();
         if is_view && old == VIEW_RULE {
-            return Err(invalid("renaming an ON SELECT rule is not allowed"));
+            return Err(invalid_definition_error("renaming an ON SELECT rule is not allowed"));
         }
-        let Rule { oid, event, instead, qualified, text, path, .. } = self.named_rule(relation, old)?;
+        let Rule { oid, event, instead, qualified, text, path, .. } = self.find_rule(relation, old)?;
         if (is_view && new == VIEW_RULE) || self.catalog().rule_by_name(relation.oid, new).is_some() {
             let message = format!("rule \"{new}\" for relation \"{}\" already exists", relation.name);
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         } else if new == VIEW_RULE {
-            return Err(invalid(format!("non-view rule for \"{}\" must not be named \"{VIEW_RULE}\"", relation.name)));
+            return Err(invalid_definition_error(format!(
+                "non-view rule for \"{}\" must not be named \"{VIEW_RULE}\"",
+                relation.name
+            )));
         }
         let (object, catalog) = (ObjRef::new(PG_REWRITE, oid), self.catalog_mut());
         let dependencies = catalog.depends().iter().filter(|row| row.object == object && row.kind == DepKind::Normal);
@@ -157,10 +165,12 @@ impl AnalyzerCatalog {
         let Some(rule) = self.catalog().rules().find(|rule| object_of(rule.oid) == Some(id)) else { return Ok(()) };
         let tokens = Tokens::new(&rule.text);
         let mut actions = rule_returning::action_ranges(&tokens, 0).into_iter();
-        let Some(at) = actions.position(|action| rule_returning::is_marked(&tokens, action)) else { return Ok(()) };
+        let Some(at) = actions.position(|action| rule_returning::is_returning_marker(&tokens, action)) else {
+            return Ok(());
+        };
         let mut names = self.clone();
         names.set_catalog(with_writable_views(self.catalog())?);
-        let runtime = Runtime::naming(session_snapshot, &names);
+        let runtime = Runtime::for_analysis(session_snapshot, &names);
         let tree = rupg_analyze::rule_tree(&runtime, rule.oid)?.unwrap_or_default();
         let Some((list, relation)) = tree.actions.get(at).zip(self.catalog().relation(rule.relation)) else {
             return Ok(());

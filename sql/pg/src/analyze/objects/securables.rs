@@ -39,7 +39,7 @@ impl AnalyzerCatalog {
             return self.altered_collation(&name.node, session_snapshot);
         }
         let lost = || Error::internal("a lookup has marked no object");
-        if let Some(found) = self.find_generated(class, &name.node, session_snapshot) {
+        if let Some(found) = self.find_generated_object(class, &name.node, session_snapshot) {
             return found;
         }
         let text = match class {
@@ -56,7 +56,7 @@ impl AnalyzerCatalog {
             _ => return Err(lost()),
         }
         let mut marked = self.clone();
-        marked.run(&parsed, session_snapshot)?;
+        marked.run_ddl(&parsed, session_snapshot)?;
         let granted = marked.catalog().object_acls().map(|(object, _)| object.oid).next();
         granted
             .or_else(|| marked.catalog().operators().find(|row| row.owner != OWNER).map(|row| row.oid))
@@ -79,7 +79,7 @@ impl AnalyzerCatalog {
 
     /// The oid of the relation that the trigger or rule with this object id belongs to.
     pub fn relation_of(&self, id: u32) -> Option<u32> {
-        let room = oids::of_object(id);
+        let room = oids::object_oid_range(id);
         let trigger =
             self.catalog().triggers().find(|trigger| room.contains(&trigger.oid)).map(|trigger| trigger.relation);
         trigger.or_else(|| self.catalog().rules().find(|rule| room.contains(&rule.oid)).map(|rule| rule.relation))

@@ -17,12 +17,12 @@ use crate::{
     analyze::binding::full_name,
     extensions::unaccent,
     oids::{OWNER, object_of, oid_of_relation},
-    parse::parsed::{name_of, not_yet, parse, qualified, quoted},
+    parse::parsed::{name_of, not_yet, parse, qualified_name, quoted},
     runtime::Runtime,
 };
 
 /// Returns the oid of the system table that lists text search objects of this type; `None` for any other type.
-pub(crate) fn class_of(object_type: ObjectType) -> Option<u32> {
+pub(crate) fn system_table_oid(object_type: ObjectType) -> Option<u32> {
     match object_type {
         ObjectType::OBJECT_TSCONFIGURATION => Some(PG_TS_CONFIG),
         ObjectType::OBJECT_TSDICTIONARY => Some(PG_TS_DICT),
@@ -38,7 +38,7 @@ fn options(list: &List) -> impl Iterator<Item = (&str, &DefElem)> {
 }
 
 /// Returns the value of an option as text, without the schema if it is a name.
-fn value_of(option: &DefElem) -> Option<String> {
+fn option_text(option: &DefElem) -> Option<String> {
     Some(match option.arg.as_ref()? {
         Node::Integer(number) => number.to_string(),
         Node::Boolean(truth) => truth.to_string(),
@@ -49,11 +49,11 @@ fn value_of(option: &DefElem) -> Option<String> {
 }
 
 fn qualified_text(catalog: &Catalog, namespace: u32, name: &str) -> String {
-    full_name(catalog, namespace, name).unwrap_or_else(|| qualified("pg_catalog", name))
+    full_name(catalog, namespace, name).unwrap_or_else(|| qualified_name("pg_catalog", name))
 }
 
 fn builtin_name(kind: Named, oid: u32) -> Option<String> {
-    builtin::named_by_oid(kind, oid).map(|row| qualified("pg_catalog", row.name))
+    builtin::named_by_oid(kind, oid).map(|row| qualified_name("pg_catalog", row.name))
 }
 
 /// Returns the statements that create a configuration under the qualified `name`.
@@ -86,7 +86,7 @@ fn dictionary_statement(catalog: &Catalog, row: &TsDictionary, name: &str) -> Op
 }
 
 /// Returns the statements that create the configuration or dictionary with this oid under the qualified `name`.
-pub(crate) fn statements(catalog: &Catalog, oid: u32, name: &str) -> Option<Vec<String>> {
+pub(crate) fn create_statements(catalog: &Catalog, oid: u32, name: &str) -> Option<Vec<String>> {
     match catalog.ts_dictionary(oid) {
         Some(row) => dictionary_statement(catalog, row, name).map(|text| vec![text]),
         None => configuration_statements(catalog, oid, name),
@@ -108,11 +108,11 @@ impl AnalyzerCatalog {
     ) -> Result<u32> {
         let Some(Node::List(parts)) = name else { return Err(missing_object_error()) };
         let name = match name_of(parts) {
-            (Some(schema), name) => qualified(&schema, &name),
+            (Some(schema), name) => qualified_name(&schema, &name),
             (None, name) => quoted(&name),
         };
         let alias = if class == PG_TS_CONFIG { oid::REGCONFIG } else { oid::REGDICTIONARY };
-        let found = rupg_func::input(alias, &name, -1, &Runtime::naming(session_snapshot, self))?.as_oid();
+        let found = rupg_func::input(alias, &name, -1, &Runtime::for_analysis(session_snapshot, self))?.as_oid();
         let user_oids = found.filter(|oid| object_of(*oid).is_some_and(|id| oid_of_relation(id) == *oid));
         user_oids.ok_or_else(|| not_yet("a change of a built-in text search configuration or dictionary"))
     }
@@ -124,11 +124,11 @@ impl AnalyzerCatalog {
         session_snapshot: &SessionSnapshot,
     ) -> Result<bool> {
         match node {
-            Node::RenameStmt(rename) if let Some(class) = class_of(rename.renameType) => {
+            Node::RenameStmt(rename) if let Some(class) = system_table_oid(rename.renameType) => {
                 let found = ObjRef::new(class, self.find_text_search(class, rename.object.as_ref(), session_snapshot)?);
                 self.move_text_search(found, None, rename.newname.as_deref())?;
             }
-            Node::AlterObjectSchemaStmt(alter) if let Some(class) = class_of(alter.objectType) => {
+            Node::AlterObjectSchemaStmt(alter) if let Some(class) = system_table_oid(alter.objectType) => {
                 let found = ObjRef::new(class, self.find_text_search(class, alter.object.as_ref(), session_snapshot)?);
                 self.move_text_search(found, alter.newschema.as_deref(), None)?;
             }
@@ -145,7 +145,7 @@ impl AnalyzerCatalog {
                 let name = Node::List(alter.cfgname.clone());
                 return self.find_text_search(PG_TS_CONFIG, Some(&name), session_snapshot).map(|_| false);
             }
-            Node::CommentStmt(comment) if let Some(class) = class_of(comment.objtype) => {
+            Node::CommentStmt(comment) if let Some(class) = system_table_oid(comment.objtype) => {
                 return self.find_text_search(class, comment.object.as_ref(), session_snapshot).map(|_| false);
             }
             _ => return Ok(false),
@@ -169,8 +169,8 @@ impl AnalyzerCatalog {
                 return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
             }
         }
-        let statements =
-            statements(self.catalog(), object.oid, &qualified(schema, name)).ok_or_else(missing_object_error)?;
+        let statements = create_statements(self.catalog(), object.oid, &qualified_name(schema, name))
+            .ok_or_else(missing_object_error)?;
         self.recreate(object, &statements)
     }
 
@@ -180,7 +180,7 @@ impl AnalyzerCatalog {
         let mut all = tsdict::deserialize(row.options.as_deref().unwrap_or_default())?;
         for (name, option) in options(changes) {
             all.retain(|(candidate, _)| candidate != name);
-            all.extend(value_of(option).map(|value| (name.to_owned(), value)));
+            all.extend(option_text(option).map(|value| (name.to_owned(), value)));
         }
         let assignments = all.iter().map(|(name, value)| format!("{} = '{}'", quoted(name), value.replace('\'', "''")));
         let options = Some(Vec::from_iter(assignments).join(", ")).filter(|text| !text.is_empty());
@@ -198,7 +198,7 @@ impl AnalyzerCatalog {
         catalog.set_next_oid(object.oid);
         self.set_catalog(catalog);
         for parsed in parse(&statements.join(";"))? {
-            self.run(&parsed, &SessionSnapshot::without_path()).map_err(|error| error.with_position(None))?;
+            self.run_ddl(&parsed, &SessionSnapshot::without_path()).map_err(|error| error.with_position(None))?;
         }
         self.catalog_mut().set_description(object, comment);
         self.catalog_mut().set_next_oid(others);
@@ -209,7 +209,8 @@ impl AnalyzerCatalog {
     fn create_unaccent_dictionary(&mut self, create: &DefineStmt, session_snapshot: &SessionSnapshot) -> Result<bool> {
         let (template, arguments): (Vec<_>, Vec<_>) =
             options(&create.definition).partition(|(name, _)| *name == "template");
-        let Some((_, template)) = template.last().filter(|(_, option)| value_of(option).as_deref() == Some("unaccent"))
+        let Some((_, template)) =
+            template.last().filter(|(_, option)| option_text(option).as_deref() == Some("unaccent"))
         else {
             return Ok(false);
         };
@@ -218,9 +219,9 @@ impl AnalyzerCatalog {
         let node = Node::DefineStmt(Box::new(DefineStmt { definition, ..create.clone() }));
         let mut catalog = Catalog::clone(self.catalog());
         let object = ObjRef::new(PG_TS_DICT, catalog.next_oid());
-        rupg_analyze::define(&node, "", &Runtime::naming(session_snapshot, self), &mut catalog, OWNER).result?;
+        rupg_analyze::define(&node, "", &Runtime::for_analysis(session_snapshot, self), &mut catalog, OWNER).result?;
         let arguments =
-            Vec::from_iter(arguments.iter().map(|(name, option)| (*name, value_of(option).unwrap_or_default())));
+            Vec::from_iter(arguments.iter().map(|(name, option)| (*name, option_text(option).unwrap_or_default())));
         let options = Some(unaccent::check_options(&arguments)?.to_owned());
         let row = catalog.ts_dictionary(object.oid).cloned().ok_or_else(missing_object_error)?;
         catalog.remove(&[Target { object, flags: 0, dependee: None }])?;

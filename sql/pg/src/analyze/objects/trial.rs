@@ -7,12 +7,12 @@ use rupg_common::{Result, SqlState};
 
 use crate::{
     AnalyzerCatalog, Runtime, SessionSnapshot, Statement, User,
-    analyze::{privileges::Authorship, sql_body::SqlBody, sql_body_rules},
+    analyze::{privileges::StatementOrigin, sql_body::SqlBody, sql_body_rules},
     catalog::thread_types,
     eval::function::Function,
     oids::{self, SQL, VIEWS, object_of},
     parse::{
-        parsed::{parse, qualified, quoted},
+        parsed::{parse, qualified_name, quoted},
         walk::clauses,
     },
 };
@@ -24,8 +24,8 @@ impl AnalyzerCatalog {
         let rule = catalog.rules().find(|rule| object_of(rule.oid) == Some(id) && rule.event != VIEWS);
         let relation = catalog.relation(rule.map_or_else(|| self.oid_of_object(id), |rule| Some(rule.relation))?)?;
         let name = match self.relation(relation.oid) {
-            Some((schema, name)) => qualified(schema, name),
-            None => self.object(object_of(relation.oid)?).map(|view| qualified(&view.schema, &view.name))?,
+            Some((schema, name)) => qualified_name(schema, name),
+            None => self.object(object_of(relation.oid)?).map(|view| qualified_name(&view.schema, &view.name))?,
         };
         Some(match rule.map(|rule| rule.event) {
             None => format!("TABLE {name}"),
@@ -94,9 +94,10 @@ pub(in crate::analyze) fn check_expressions(query: &Query, runtime: &Runtime<'_>
     let Some(names) = runtime.names().filter(|_| runtime.authority().is_some()) else { return Ok(()) };
     let (names, session_snapshot) =
         (Arc::new(names.clone()), SessionSnapshot { user: User::default(), ..runtime.session_snapshot.clone() });
-    let outcome = thread_types::restoring(|| {
-        let runtime = Runtime::naming(&session_snapshot, &names);
-        Statement::settled_on(query.clone(), &names, &runtime, None, &Authorship::User)?.check_functions_exist(&runtime)
+    let outcome = thread_types::with_types_restored(|| {
+        let runtime = Runtime::for_analysis(&session_snapshot, &names);
+        Statement::from_analysed_query(query.clone(), &names, &runtime, None, &StatementOrigin::User)?
+            .check_functions_exist(&runtime)
     });
     outcome.or_else(|error| if error.state() == SqlState::FEATURE_NOT_SUPPORTED { Err(error) } else { Ok(()) })
 }

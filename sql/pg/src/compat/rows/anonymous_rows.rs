@@ -15,13 +15,13 @@ use crate::{
 };
 
 /// Returns the position, from 0, of the field of an anonymous row that has this name.
-fn position(name: &str) -> Option<usize> {
+fn field_position(name: &str) -> Option<usize> {
     let number = name.strip_prefix('f').filter(|digits| !digits.starts_with(['0', '+']))?;
     number.parse::<usize>().ok()?.checked_sub(1)
 }
 
 /// If a selection starts from a row constructor, returns its fields.
-fn fields(selection: &A_Indirection) -> Option<&List> {
+fn constructor_fields(selection: &A_Indirection) -> Option<&List> {
     let Some(Node::RowExpr(row)) = &selection.arg else { return None };
     Some(&row.args).filter(|fields| !fields.iter().flatten().any(is_star))
 }
@@ -30,7 +30,7 @@ fn fields(selection: &A_Indirection) -> Option<&List> {
 fn selected_field(node: &Node) -> Option<Node> {
     let Node::A_Indirection(selection) = node else { return None };
     let (Some(Node::String(name)), rest) = selection.indirection.split_first()? else { return None };
-    let (mut others, at) = (fields(selection)?.clone(), position(name)?);
+    let (mut others, at) = (constructor_fields(selection)?.clone(), field_position(name)?);
     let field = others.get_mut(at)?.take()?;
     // The other fields are dropped, so they must have no aggregate or set-returning function, which shapes the result.
     let mut has_call = false;
@@ -41,7 +41,7 @@ fn selected_field(node: &Node) -> Option<Node> {
 }
 
 /// If an item of a select list is `(ROW(…)).*`, returns the items that it stands for.
-fn expansion(item: &Option<Node>) -> Option<List> {
+fn expand_star(item: &Option<Node>) -> Option<List> {
     let Some(Node::ResTarget(target)) = item else { return None };
     let Some(Node::A_Indirection(selection)) = &target.val else { return None };
     let [Some(Node::A_Star(_))] = &selection.indirection[..] else { return None };
@@ -49,7 +49,7 @@ fn expansion(item: &Option<Node>) -> Option<List> {
         let name = Some(format!("f{number}").into());
         Some(Node::ResTarget(Box::new(ResTarget { name, val: field.clone(), ..ResTarget::clone(target) })))
     };
-    Some(fields(selection)?.iter().zip(1..).map(column).collect())
+    Some(constructor_fields(selection)?.iter().zip(1..).map(column).collect())
 }
 
 /// Replaces the selections from row constructors with the selected fields. Returns `false` if there is none.
@@ -60,9 +60,9 @@ pub(crate) fn select_fields(statement: &mut Node) -> bool {
             (*node, is_changed) = (field, true);
         }
         match node {
-            Node::SelectStmt(select) if select.targetList.iter().any(|item| expansion(item).is_some()) => {
+            Node::SelectStmt(select) if select.targetList.iter().any(|item| expand_star(item).is_some()) => {
                 let items = std::mem::take(&mut select.targetList).into_iter();
-                select.targetList = items.flat_map(|item| expansion(&item).unwrap_or_else(|| vec![item])).collect();
+                select.targetList = items.flat_map(|item| expand_star(&item).unwrap_or_else(|| vec![item])).collect();
                 is_changed = true;
             }
             // Set the output column's name explicitly, so that the rewrite does not change it.
@@ -78,8 +78,8 @@ pub(crate) fn select_fields(statement: &mut Node) -> bool {
 }
 
 /// If `error` says that a record lacks a field such as `f1`, returns the error 0A000 to report instead.
-pub(crate) fn refusal(error: &Error) -> Option<Error> {
+pub(crate) fn unsupported_error(error: &Error) -> Option<Error> {
     let rest = error.message().strip_prefix("could not identify column \"")?;
-    position(rest.strip_suffix("\" in record data type")?)?;
+    field_position(rest.strip_suffix("\" in record data type")?)?;
     Some(not_yet("a field of an anonymous row in this place").with_position(error.position()))
 }

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, ops::Range};
 use rupg_sql::nodes::{ColumnRef, List, Node};
 
 use crate::{
-    compat::source::scope::{Columns, NameScope, is_star},
+    compat::source::scope::{ColumnNames, NameScope, is_star},
     parse::{
         tokens::{Edits, Tokens},
         walk::each_node,
@@ -27,9 +27,9 @@ type RowTokens = Vec<Vec<Range<usize>>>;
 pub(crate) fn expand_variable(star: &ColumnRef, scope: &NameScope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     if let [Some(Node::String(name)), _] = &star.fields[..]
         && let Some(variable) = scope.variable(name).filter(|variable| !variable.is_expandable)
-        && let Some(at) = tokens.at(star.location)
+        && let Some(at) = tokens.token_index(star.location)
     {
-        expand(at..at + 3, &variable.columns, tokens, edits);
+        expand_star(at..at + 3, &variable.columns, tokens, edits);
     }
 }
 
@@ -41,35 +41,36 @@ pub(crate) fn expand_values(
     tokens: &Tokens<'_>,
     edits: &mut Edits,
 ) {
-    let Some((keyword, places)) = locate(rows, |item| is_star(item), tokens) else { return };
+    let Some((keyword, places)) = find_values_list(rows, |item| is_star(item), tokens) else { return };
     let items = rows.iter().flatten().flatten();
     let stars = items.clone().zip(places.into_iter().flatten()).filter(|(item, _)| is_star(item));
-    let stars = Vec::from_iter(stars.map(|(star, place)| (place, scope.expansion(star))));
+    let stars = Vec::from_iter(stars.map(|(star, place)| (place, scope.expand_star(star))));
     let can_select = is_inserted && rows.len() == 1 && !items.clone().any(|item| matches!(item, Node::SetToDefault(_)));
-    if can_select && !stars.iter().all(|(_, columns)| are_nameable(columns)) {
+    if can_select && !stars.iter().all(|(_, columns)| has_distinct_names(columns)) {
         write_as_select(keyword, tokens, edits);
     } else {
-        stars.into_iter().for_each(|(place, columns)| expand(place, &columns, tokens, edits));
+        stars.into_iter().for_each(|(place, columns)| expand_star(place, &columns, tokens, edits));
     }
 }
 
 /// Rewrites a one-row `VALUES (a, b)` to `SELECT a, b`. `keyword` is the index of the token VALUES.
 pub(in crate::compat) fn write_as_select(keyword: usize, tokens: &Tokens<'_>, edits: &mut Edits) {
-    for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.until(keyword + 2, &[]), " ")] {
+    for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.scan_until(keyword + 2, &[]), " ")] {
         edits.replace(tokens.span(at..at + 1), text.to_owned());
     }
 }
 
 /// Returns true if all columns are known and have distinct names.
-fn are_nameable(columns: &Columns) -> bool {
+fn has_distinct_names(columns: &ColumnNames) -> bool {
     !columns.is_empty() && BTreeSet::from_iter(columns.iter().flatten()).len() == columns.len()
 }
 
-fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mut Edits) {
+fn expand_star(star: Range<usize>, columns: &ColumnNames, tokens: &Tokens<'_>, edits: &mut Edits) {
     let brackets = star.clone().rev().take_while(|at| tokens.word(*at) == ")").count();
     let row = &tokens.text[tokens.span(star.start + brackets..star.end - brackets - 2)];
     let fields = columns.iter().flatten().map(|name| format!("{row}.{} ", rupg_func::quote_identifier(name)));
-    let text = if are_nameable(columns) { Vec::from_iter(fields).join(", ") } else { format!("coalesce(({row}).*)") };
+    let text =
+        if has_distinct_names(columns) { Vec::from_iter(fields).join(", ") } else { format!("coalesce(({row}).*)") };
     edits.replace(tokens.span(star), text);
 }
 
@@ -77,7 +78,7 @@ fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mu
 /// index of the keyword VALUES, and the token range of each item.
 ///
 /// The search starts from the first item for which `is_wanted` is true. Returns `None` if there is no such item.
-pub(in crate::compat) fn locate(
+pub(in crate::compat) fn find_values_list(
     rows: &mut [List],
     is_wanted: impl Fn(&mut Node) -> bool,
     tokens: &Tokens<'_>,
@@ -92,7 +93,7 @@ pub(in crate::compat) fn locate(
             Node::SubLink(sublink) => sublink.location,
             _ => return,
         };
-        inside = inside.or(tokens.at(location));
+        inside = inside.or(tokens.token_index(location));
     });
     let inside = inside?;
     let keywords = (0..inside).rev().filter(|at| tokens.word(*at).eq_ignore_ascii_case("values"));
@@ -107,9 +108,9 @@ fn split_rows(keyword: usize, tokens: &Tokens<'_>) -> RowTokens {
     while (at == keyword || tokens.word(at) == ",") && tokens.word(at + 1) == "(" {
         let mut row = Vec::new();
         at += 1;
-        while tokens.is(at, &["(", ","]) {
+        while tokens.is_any_of(at, &["(", ","]) {
             let start = at + 1;
-            at = tokens.until(start, &[","]);
+            at = tokens.scan_until(start, &[","]);
             row.push(start..at);
         }
         rows.push(row);

@@ -6,17 +6,17 @@ use std::{borrow::Cow, ops::Range};
 use rupg_sql::nodes::{A_Expr, A_Expr_Kind, Node};
 
 use crate::parse::{
-    collate::{operand_start, parts},
+    collate::{operand_start, push_expr_children},
     in_lists,
     tokens::Tokens,
 };
 
 /// Writes out as comparisons the IN lists of `text` that the rupg library would evaluate differently from PostgreSQL.
 /// Returns a text with a syntax error unchanged.
-pub(crate) fn spell_out(text: &str) -> Cow<'_, str> {
+pub(crate) fn expand_in_lists(text: &str) -> Cow<'_, str> {
     let Some(edited) = rupg_sql::parse(text).ok().and_then(|(statements, _)| {
         let mut lists = Vec::new();
-        statements.into_iter().flatten().for_each(|mut statement| collect(&mut statement, &mut lists));
+        statements.into_iter().flatten().for_each(|mut statement| collect_in_lists(&mut statement, &mut lists));
         let (tokens, mut edited, mut limit) = (Tokens::new(text), text.to_owned(), usize::MAX);
         let mut edits = Vec::from_iter(lists.iter().filter_map(|list| comparisons(list, &tokens)));
         // From the end of the text backwards. A list around one that was just edited waits for the next pass.
@@ -31,32 +31,33 @@ pub(crate) fn spell_out(text: &str) -> Cow<'_, str> {
     }) else {
         return Cow::Borrowed(text);
     };
-    Cow::Owned(spell_out(&edited).into_owned())
+    Cow::Owned(expand_in_lists(&edited).into_owned())
 }
 
-fn collect(node: &mut Node, lists: &mut Vec<A_Expr>) {
+fn collect_in_lists(node: &mut Node, lists: &mut Vec<A_Expr>) {
     if let Node::A_Expr(list) = node
         && list.kind == A_Expr_Kind::AEXPR_IN
-        && in_lists::single_items(list).is_some()
+        && in_lists::separately_compared_items(list).is_some()
     {
         lists.push(A_Expr::clone(list));
     }
     let mut inner = Vec::new();
-    parts(node, &mut inner);
-    inner.into_iter().for_each(|inner| collect(inner, lists));
+    push_expr_children(node, &mut inner);
+    inner.into_iter().for_each(|inner| collect_in_lists(inner, lists));
 }
 
 /// Returns the byte range of `x IN (…)`, and the comparisons that replace it.
 fn comparisons(list: &A_Expr, tokens: &Tokens<'_>) -> Option<(Range<usize>, String)> {
-    let keyword = tokens.at(list.location)?;
-    let (first, excludes) = (operand_start(tokens, list.lexpr.as_ref()?, keyword)?, tokens.is(keyword, &["not"]));
+    let keyword = tokens.token_index(list.location)?;
+    let (first, excludes) =
+        (operand_start(tokens, list.lexpr.as_ref()?, keyword)?, tokens.is_any_of(keyword, &["not"]));
     let (membership, operator, junction) = if excludes { ("NOT IN", "<>", " AND ") } else { ("IN", "=", " OR ") };
     let text = |range: Range<usize>| &tokens.text[tokens.span(range)];
     let (operand, mut end) = (text(first..keyword), keyword + 1 + usize::from(excludes));
     let (mut terms, mut together) = (Vec::new(), Vec::new());
-    for is_single in in_lists::single_items(list)? {
+    for is_single in in_lists::separately_compared_items(list)? {
         let start = end + 1;
-        end = tokens.until(start, &[","]);
+        end = tokens.scan_until(start, &[","]);
         match is_single {
             true => terms.push(format!("({operand}) {operator} ({})", text(start..end))),
             false => together.push(text(start..end)),
@@ -70,17 +71,17 @@ fn comparisons(list: &A_Expr, tokens: &Tokens<'_>) -> Option<(Range<usize>, Stri
 
 #[cfg(test)]
 mod tests {
-    use super::spell_out;
+    use super::expand_in_lists;
 
     #[test]
     fn lists_may_nest() {
-        assert_eq!(spell_out("SELECT a IN (1, 2), b IN (c)"), "SELECT a IN (1, 2), b IN (c)");
+        assert_eq!(expand_in_lists("SELECT a IN (1, 2), b IN (c)"), "SELECT a IN (1, 2), b IN (c)");
         assert_eq!(
-            spell_out("SELECT (a) + 1 NOT IN (1, b, 2)"),
+            expand_in_lists("SELECT (a) + 1 NOT IN (1, b, 2)"),
             "SELECT  (((a) + 1) NOT IN (1, 2) AND ((a) + 1) <> (b))"
         );
         assert_eq!(
-            spell_out("SELECT x IN (y, (a, b) IN ((1, 2)))"),
+            expand_in_lists("SELECT x IN (y, (a, b) IN ((1, 2)))"),
             "SELECT  ((x) = (y) OR (x) = ((((a, b)) = ((1, 2)))))"
         );
     }

@@ -6,11 +6,11 @@ use rupg_analyze::Env;
 use rupg_catalog::Catalog;
 use rupg_sql::nodes::{IndexStmt, Node};
 
-use crate::{oids::OWNER, parse::collate::parts};
+use crate::{oids::OWNER, parse::collate::push_expr_children};
 
 /// Adds to `catalog`, a copy that is used only for analysis, a unique index for each ON CONFLICT of `definition`, whose
 /// text is `text`. A clause that describes no valid index is left for the analysis to report.
-pub(crate) fn assume(catalog: &mut Catalog, definition: &Node, text: &str, env: &dyn Env) {
+pub(crate) fn add_placeholder_arbiters(catalog: &mut Catalog, definition: &Node, text: &str, env: &dyn Env) {
     let mut definition = definition.clone();
     let mut pending = vec![&mut definition];
     while let Some(node) = pending.pop() {
@@ -27,6 +27,6 @@ pub(crate) fn assume(catalog: &mut Catalog, definition: &Node, text: &str, env: 
             }));
             drop(rupg_analyze::define(&index, text, env, catalog, OWNER));
         }
-        parts(node, &mut pending);
+        push_expr_children(node, &mut pending);
     }
 }

@@ -10,14 +10,14 @@ use crate::parse::walk::visit_mut;
 pub(crate) const NAME: &str = "*rule*";
 
 /// Returns true if `relation` is the subquery that supplies NEW and OLD to a rewrite rule's action.
-pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
+pub(crate) fn is_old_new_subquery(relation: &Relation) -> bool {
     relation.name == NAME && relation.oid == 0 && relation.alias.is_none() && relation.cte.is_none()
 }
 
 /// Replaces each reference to a column of NEW in an analysed rule action with that column's expression.
-pub(crate) fn compute_where_read(action: &mut Query) {
+pub(crate) fn inline_new_columns(action: &mut Query) {
     visit_mut(action, &mut |query| {
-        let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
+        let Some(at) = query.relations.iter().position(is_old_new_subquery) else { return };
         // If an INSERT fired the rule, NEW may come from two nested subqueries, because the analyser adds one to
         // compute generated columns. So also inline the columns of the inner subquery.
         let of_insert = |query: &mut Query| {

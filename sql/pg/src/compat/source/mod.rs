@@ -21,7 +21,7 @@ use super::{
 use crate::{
     ParsedStatement, Result,
     parse::{
-        in_lists::children,
+        in_lists::push_children,
         newer_keywords,
         parsed::parse,
         tokens::{Edits, Tokens},
@@ -32,13 +32,13 @@ use crate::{
 impl ParsedStatement {
     /// Edits this statement's SQL text to work around the rupg library's differences from PostgreSQL 15. Returns the
     /// reparsed statement and the edits, or `None` if no edit is needed.
-    pub(crate) fn corrected<E: Env>(
+    pub(crate) fn with_workarounds<E: Env>(
         &self,
         parameters: &[u32],
         env: impl FnOnce() -> E,
     ) -> Result<Option<(ParsedStatement, Edits)>> {
-        if let Some(quotes) = &self.quotes {
-            return Ok(Some((ParsedStatement { quotes: None, ..self.clone() }, Edits::clone(quotes))));
+        if let Some(quotes) = &self.quoting_edits {
+            return Ok(Some((ParsedStatement { quoting_edits: None, ..self.clone() }, Edits::clone(quotes))));
         }
         if self.is_corrected && !self.has_collate {
             return Ok(None);
@@ -47,30 +47,36 @@ impl ParsedStatement {
         if self.has_collate {
             let text = &self.text[..self.range.end];
             let types = literal_types(&mut node, &NameScope::new(&env, parameters));
-            let edits = crate::parse::collate::edits(text, &mut node, types);
+            let edits = crate::parse::collate::marker_edits(text, &mut node, types);
             if let Some(text) = edits.apply(text) {
-                return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|marked| (marked, edits)));
+                return Ok(parse(&text)
+                    .map_err(|error| edits.map_error_position(error))?
+                    .pop()
+                    .map(|marked| (marked, edits)));
             }
         }
-        if self.is_corrected || !has_candidates(&mut node, &env) {
+        if self.is_corrected || !may_need_workarounds(&mut node, &env) {
             return Ok(None);
         }
         let text = &self.text[..self.range.end];
         if let Some(edits) = super::xml_table::edits(text, &mut node)?
             && let Some(text) = edits.apply(text)
         {
-            return Ok(parse(&text).map_err(|error| edits.locate(error))?.pop().map(|rewritten| (rewritten, edits)));
+            return Ok(parse(&text)
+                .map_err(|error| edits.map_error_position(error))?
+                .pop()
+                .map(|rewritten| (rewritten, edits)));
         }
-        let edits = edits(text, node, NameScope::new(&env, parameters));
+        let edits = workaround_edits(text, node, NameScope::new(&env, parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
-        let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
+        let corrected = parse(&text).map_err(|error| edits.map_error_position(error))?.pop();
         Ok(corrected.map(|corrected| (ParsedStatement { is_corrected: true, ..corrected }, edits)))
     }
 }
 
 /// Returns the parts of a statement that may need a workaround: the queries inside CREATE VIEW, CREATE TABLE AS, CREATE
 /// RULE or CREATE FUNCTION, or else the statement itself.
-fn queries(statement: &mut Node) -> Vec<&mut Node> {
+fn inner_queries(statement: &mut Node) -> Vec<&mut Node> {
     match statement {
         Node::ViewStmt(view) => view.query.iter_mut().collect(),
         Node::CreateTableAsStmt(table) => table.query.iter_mut().collect(),
@@ -80,7 +86,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// Returns whether a statement defines an object by [`queries`] within it.
+/// Returns whether a statement defines an object by [`inner_queries`] within it.
 fn is_definition(statement: &Node) -> bool {
     matches!(
         statement,
@@ -88,9 +94,12 @@ fn is_definition(statement: &Node) -> bool {
     )
 }
 
-/// Finds the types of the literals and parameters with a COLLATE clause in the [`queries`] of a statement.
+/// Finds the types of the literals and parameters with a COLLATE clause in the [`inner_queries`] of a statement.
 fn literal_types(statement: &mut Node, scope: &NameScope<'_>) -> crate::parse::collate::LiteralTypes {
-    queries(statement).into_iter().flat_map(|query| super::collated_literals::types_in(query, scope)).collect()
+    inner_queries(statement)
+        .into_iter()
+        .flat_map(|query| super::collated_literals::collate_operand_types(query, scope))
+        .collect()
 }
 
 /// Returns true if the statement's text may need editing to work around the rupg library, because it has one of these:
@@ -104,19 +113,19 @@ fn literal_types(statement: &mut Node, scope: &NameScope<'_>) -> crate::parse::c
 /// - the name of a function that takes a row.
 ///
 /// In a function body, `variable.*` may need editing too; the caller must check that.
-pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
-    let mut found = computed_fields::functions(env).next().is_some();
+pub(crate) fn may_need_workarounds(statement: &mut Node, env: &dyn Env) -> bool {
+    let mut found = computed_fields::row_functions(env).next().is_some();
     found |= matches!(statement, Node::RuleStmt(_));
     let defines = is_definition(statement);
-    for query in queries(statement) {
+    for query in inner_queries(statement) {
         each_node(query, &mut |node| {
             found |= match node {
                 Node::List(row) => row.iter().flatten().any(is_star),
                 Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
                 Node::InsertStmt(insert) => {
-                    !conflict_defaults::assignments(insert).is_empty()
+                    !conflict_defaults::default_assignments(insert).is_empty()
                         || set_values::has_call(insert)
-                        || !super::views::excluded_row::references(insert).is_empty()
+                        || !super::views::excluded_row::whole_row_references(insert).is_empty()
                 }
                 Node::TypeCast(cast) => standard_domains::base_type(cast).is_some(),
                 Node::FuncCall(call) => defines && any_array::takes_any_array(call),
@@ -129,7 +138,7 @@ pub(crate) fn has_candidates(statement: &mut Node, env: &dyn Env) -> bool {
 
 /// Returns the edits to the SQL `text` that make the rupg library analyse it as PostgreSQL would. `statement` is the
 /// parse tree of one statement in `text`.
-pub(crate) fn edits(text: &str, mut statement: Node, mut scope: NameScope<'_>) -> Edits {
+pub(crate) fn workaround_edits(text: &str, mut statement: Node, mut scope: NameScope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
     {
@@ -148,12 +157,12 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: NameScope<'_>) -
         }
     }
     let is_definition = is_definition(&statement);
-    let mut walk = Walk { tokens: Tokens::new(text), scope, edits: Edits::default(), is_definition };
+    let mut walk = WorkaroundCollector { tokens: Tokens::new(text), scope, edits: Edits::default(), is_definition };
     let rule = if let Node::RuleStmt(rule) = &statement { Some(rule.clone()) } else { None };
-    queries(&mut statement).into_iter().for_each(|query| walk.node(query));
+    inner_queries(&mut statement).into_iter().for_each(|query| walk.visit_node(query));
     if let Some(mut rule) = rule {
-        super::rules::rule_returning::correct(&mut rule, &walk.tokens, &mut walk.edits);
-        super::rules::rule_notify::correct(&rule, &walk.tokens, &mut walk.edits);
+        super::rules::rule_returning::rewrite_returning(&mut rule, &walk.tokens, &mut walk.edits);
+        super::rules::rule_notify::rewrite_notify_actions(&rule, &walk.tokens, &mut walk.edits);
     }
     walk.edits
 }
@@ -161,14 +170,14 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: NameScope<'_>) -
 /// Returns the edits that make the rupg library analyse all statements in `text` as PostgreSQL would. Syntax errors are
 /// ignored here, and reported when the text runs.
 pub(crate) fn script_edits(text: &str, scope: &NameScope<'_>) -> Edits {
-    let mut all = newer_keywords::quotes(text);
-    text_casts::mark(text, scope.env, &mut all);
+    let mut all = newer_keywords::quoting_edits(text);
+    text_casts::preserve_text_casts(text, scope.env, &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
         if let Some(Node::RawStmt(raw)) = statement
             && let Some(mut statement) = raw.stmt
-            && (has_candidates(&mut statement, scope.env) || scope.variables.iter().any(|row| !row.is_expandable))
+            && (may_need_workarounds(&mut statement, scope.env) || scope.variables.iter().any(|row| !row.is_expandable))
         {
-            all.include(0, edits(text, statement, scope.clone()));
+            all.add_fragment_edits(0, workaround_edits(text, statement, scope.clone()));
         }
     }
     all
@@ -176,21 +185,21 @@ pub(crate) fn script_edits(text: &str, scope: &NameScope<'_>) -> Edits {
 
 /// Returns the body (`prosrc`) of an SQL function, edited to work around the rupg library's differences from
 /// PostgreSQL. Returns `None` if no edit is needed.
-pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
+pub(crate) fn rewritten_sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     let mut scope = NameScope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
     for (at, argument_type) in (0..function.argnames.len()).filter(is_input).zip(&function.argtypes) {
         scope.declare(&function.argnames[at], *argument_type);
     }
-    let source = stored_in_lists::spell_out(&function.src);
-    let marked = crate::parse::collate::marked_with(&source, &|statement| literal_types(statement, &scope));
+    let source = stored_in_lists::expand_in_lists(&function.src);
+    let marked = crate::parse::collate::with_typed_markers(&source, &|statement| literal_types(statement, &scope));
     let source = marked.as_deref().unwrap_or(&source);
     script_edits(source, &scope).apply(source).or_else(|| (source != function.src).then(|| source.to_owned()))
 }
 
 /// A walk over a parse tree that collects the text edits for all workarounds. It moves nodes out of the tree, which is
 /// unusable afterwards.
-struct Walk<'a> {
+struct WorkaroundCollector<'a> {
     tokens: Tokens<'a>,
     scope: NameScope<'a>,
     edits: Edits,
@@ -198,85 +207,100 @@ struct Walk<'a> {
     is_definition: bool,
 }
 
-impl Walk<'_> {
-    fn node(&mut self, node: &mut Node) {
+impl WorkaroundCollector<'_> {
+    fn visit_node(&mut self, node: &mut Node) {
         let (items, queries) = (self.scope.items.len(), self.scope.queries.len());
         match node {
-            Node::ColumnRef(name) if computed_fields::correct(name, &self.scope, &self.tokens, &mut self.edits) => {
+            Node::ColumnRef(name)
+                if computed_fields::rewrite_field_as_call(name, &self.scope, &self.tokens, &mut self.edits) =>
+            {
                 return;
             }
-            Node::ColumnRef(name) => return function_alias::correct(name, &self.scope, &self.tokens, &mut self.edits),
-            Node::SelectStmt(select) => return self.select(select, false),
-            Node::ResTarget(target) => return self.target(target),
-            Node::RowExpr(row) => return row.args.iter_mut().flatten().for_each(|field| self.list_item(field)),
+            Node::ColumnRef(name) => {
+                return function_alias::rewrite_alias_reference(name, &self.scope, &self.tokens, &mut self.edits);
+            }
+            Node::SelectStmt(select) => return self.visit_select(select, false),
+            Node::ResTarget(target) => return self.visit_target(target),
+            Node::RowExpr(row) => return row.args.iter_mut().flatten().for_each(|field| self.visit_list_item(field)),
             Node::InsertStmt(insert) => {
-                conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
-                set_values::correct(insert, &self.tokens, &mut self.edits);
-                super::views::excluded_row::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
-                self.with(insert.withClause.take());
+                conflict_defaults::rewrite_default_assignments(insert, self.scope.env, &self.tokens, &mut self.edits);
+                set_values::rewrite_values_as_select(insert, &self.tokens, &mut self.edits);
+                super::views::excluded_row::rewrite_excluded_refs(
+                    insert,
+                    self.scope.env,
+                    &self.tokens,
+                    &mut self.edits,
+                );
+                self.visit_with_clause(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
-                    self.select(&mut source, true);
+                    self.visit_select(&mut source, true);
                 }
-                self.write(None, insert.relation.take(), List::new());
+                self.visit_write(None, insert.relation.take(), List::new());
             }
             Node::UpdateStmt(update) => {
-                self.write(update.withClause.take(), update.relation.take(), take(&mut update.fromClause))
+                self.visit_write(update.withClause.take(), update.relation.take(), take(&mut update.fromClause))
             }
             Node::DeleteStmt(delete) => {
-                self.write(delete.withClause.take(), delete.relation.take(), take(&mut delete.usingClause))
+                self.visit_write(delete.withClause.take(), delete.relation.take(), take(&mut delete.usingClause))
             }
             Node::MergeStmt(merge) => {
-                self.write(merge.withClause.take(), merge.relation.take(), vec![merge.sourceRelation.take()])
+                self.visit_write(merge.withClause.take(), merge.relation.take(), vec![merge.sourceRelation.take()])
             }
-            Node::TypeCast(cast) => standard_domains::correct(cast, &self.tokens, &mut self.edits),
+            Node::TypeCast(cast) => standard_domains::rewrite_domain_cast(cast, &self.tokens, &mut self.edits),
             Node::FuncCall(call) if self.is_definition => {
-                any_array::correct(call, &self.scope, &self.tokens, &mut self.edits);
+                any_array::add_cast_edits(call, &self.scope, &self.tokens, &mut self.edits);
             }
-            Node::MergeWhenClause(clause) => self.values(vec![take(&mut clause.values)], false),
+            Node::MergeWhenClause(clause) => self.visit_values(vec![take(&mut clause.values)], false),
             _ => {}
         }
-        self.children(node);
+        self.visit_children(node);
         self.scope.items.truncate(items);
         self.scope.queries.truncate(queries);
     }
 
-    fn children(&mut self, node: &mut Node) {
+    fn visit_children(&mut self, node: &mut Node) {
         let mut inner = Vec::new();
-        children(node, &mut inner);
-        inner.into_iter().for_each(|inner| self.node(inner));
+        push_children(node, &mut inner);
+        inner.into_iter().for_each(|inner| self.visit_node(inner));
     }
 
-    fn write(&mut self, with: Option<Box<WithClause>>, table: Option<Box<RangeVar>>, from: List) {
-        self.with(with);
+    fn visit_write(&mut self, with: Option<Box<WithClause>>, table: Option<Box<RangeVar>>, from: List) {
+        self.visit_with_clause(with);
         let level = self.scope.items.len();
-        from.into_iter().chain([table.map(Node::RangeVar)]).flatten().for_each(|item| self.item(item, level));
+        from.into_iter()
+            .chain([table.map(Node::RangeVar)])
+            .flatten()
+            .for_each(|item| self.visit_from_item(item, level));
     }
 
-    fn with(&mut self, clause: Option<Box<WithClause>>) {
+    fn visit_with_clause(&mut self, clause: Option<Box<WithClause>>) {
         let Some(clause) = clause else { return };
         for query in clause.ctes {
             let Some(Node::CommonTableExpr(mut query)) = query else { continue };
             let mut visible = Some(CommonTableExpr::clone(&query));
             self.scope.queries.extend(visible.take_if(|_| clause.recursive));
-            query.ctequery.iter_mut().for_each(|query| self.node(query));
+            query.ctequery.iter_mut().for_each(|query| self.visit_node(query));
             self.scope.queries.extend(visible);
         }
     }
 
     /// Walks a FROM item and adds it to the scope. `level` is the index in `scope.items` at which the items of the same
     /// query begin.
-    fn item(&mut self, mut item: Node, level: usize) {
+    fn visit_from_item(&mut self, mut item: Node, level: usize) {
         let (visible, before) = (item.clone(), self.scope.items.len());
         let (is_call, mut has_subquery) = (matches!(item, Node::RangeFunction(_)), false);
         if is_call {
             each_node(&mut item, &mut |part| has_subquery |= matches!(part, Node::SubLink(_)));
         }
         if let Node::JoinExpr(join) = &mut item {
-            [join.larg.take(), join.rarg.take()].into_iter().flatten().for_each(|side| self.item(side, level));
+            [join.larg.take(), join.rarg.take()]
+                .into_iter()
+                .flatten()
+                .for_each(|side| self.visit_from_item(side, level));
         }
         let is_isolated = matches!(&item, Node::RangeSubselect(query) if !query.lateral);
         let hidden = if is_isolated { self.scope.items.split_off(level) } else { Vec::new() };
-        self.children(&mut item);
+        self.visit_children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
         // The walk above may have edited a function call's arguments, and the call's result type depends on them. So
@@ -284,66 +308,68 @@ impl Walk<'_> {
         self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 
-    fn select(&mut self, select: &mut SelectStmt, is_inserted: bool) {
+    fn visit_select(&mut self, select: &mut SelectStmt, is_inserted: bool) {
         let (level, queries) = (self.scope.items.len(), self.scope.queries.len());
-        self.with(select.withClause.take());
-        select.larg.iter_mut().chain(&mut select.rarg).for_each(|side| self.select(side, false));
-        take(&mut select.fromClause).into_iter().flatten().for_each(|item| self.item(item, level));
+        self.visit_with_clause(select.withClause.take());
+        select.larg.iter_mut().chain(&mut select.rarg).for_each(|side| self.visit_select(side, false));
+        take(&mut select.fromClause).into_iter().flatten().for_each(|item| self.visit_from_item(item, level));
         let row = |row| if let Some(Node::List(row)) = row { Some(row) } else { None };
-        self.values(take(&mut select.valuesLists).into_iter().filter_map(row).collect(), is_inserted);
+        self.visit_values(take(&mut select.valuesLists).into_iter().filter_map(row).collect(), is_inserted);
         let lists = select.targetList.iter_mut().chain(&mut select.windowClause);
         let clauses =
             [&mut select.whereClause, &mut select.havingClause, &mut select.limitCount, &mut select.limitOffset];
-        lists.chain(clauses).flatten().for_each(|part| self.node(part));
+        lists.chain(clauses).flatten().for_each(|part| self.visit_node(part));
         let keys = select.sortClause.iter_mut().chain(&mut select.groupClause).chain(&mut select.distinctClause);
-        keys.flatten().for_each(|key| self.key(key, &select.targetList));
+        keys.flatten().for_each(|key| self.visit_sort_key(key, &select.targetList));
         self.scope.items.truncate(level);
         self.scope.queries.truncate(queries);
     }
 
     /// Collects the text edits for an item of ORDER BY, GROUP BY or DISTINCT ON. A bare name that refers to an output
     /// column in `targets` is left alone.
-    fn key(&mut self, key: &mut Node, targets: &List) {
+    fn visit_sort_key(&mut self, key: &mut Node, targets: &List) {
         let is_output = |name: &str| {
             targets.iter().any(
                 |candidate| matches!(candidate, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)),
             )
         };
         match key {
-            Node::SortBy(item) => item.node.iter_mut().for_each(|key| self.key(key, targets)),
-            Node::GroupingSet(set) => set.content.iter_mut().flatten().for_each(|key| self.key(key, targets)),
+            Node::SortBy(item) => item.node.iter_mut().for_each(|key| self.visit_sort_key(key, targets)),
+            Node::GroupingSet(set) => {
+                set.content.iter_mut().flatten().for_each(|key| self.visit_sort_key(key, targets))
+            }
             Node::ColumnRef(name) if name.fields.len() == 1 && strings(&name.fields).any(is_output) => {}
-            other => self.node(other),
+            other => self.visit_node(other),
         }
     }
 
     /// Walks a select list item, and adds an alias if an edit would change the output column's name.
-    fn target(&mut self, target: &mut ResTarget) {
+    fn visit_target(&mut self, target: &mut ResTarget) {
         let name = figure_colname(target.val.as_ref());
-        target.val.iter_mut().for_each(|value| self.list_item(value));
+        target.val.iter_mut().for_each(|value| self.visit_list_item(value));
         if target.name.is_none()
             && !target.val.as_ref().is_some_and(is_star)
             && figure_colname(target.val.as_ref()) != name
-            && let Some(start) = self.tokens.at(target.location)
+            && let Some(start) = self.tokens.token_index(target.location)
         {
             let alias = format!(" AS {} ", rupg_func::quote_identifier(&name));
-            self.edits.append(&self.tokens, self.tokens.target_end(start) - 1, alias);
+            self.edits.insert_after(&self.tokens, self.tokens.target_end(start) - 1, alias);
         }
         target.name.get_or_insert_with(|| name.into());
     }
 
     /// Walks an item of a select list, `ROW()` or VALUES, where `name.*` expands to several columns.
-    fn list_item(&mut self, item: &mut Node) {
+    fn visit_list_item(&mut self, item: &mut Node) {
         match &*item {
             Node::ColumnRef(name) if is_star(item) => {
                 row_expansion::expand_variable(name, &self.scope, &self.tokens, &mut self.edits);
             }
-            _ => self.node(item),
+            _ => self.visit_node(item),
         }
     }
 
-    fn values(&mut self, mut rows: Vec<List>, is_inserted: bool) {
+    fn visit_values(&mut self, mut rows: Vec<List>, is_inserted: bool) {
         row_expansion::expand_values(&mut rows, is_inserted, &self.scope, &self.tokens, &mut self.edits);
-        rows.iter_mut().flatten().flatten().for_each(|item| self.list_item(item));
+        rows.iter_mut().flatten().flatten().for_each(|item| self.visit_list_item(item));
     }
 }

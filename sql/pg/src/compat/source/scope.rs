@@ -10,13 +10,13 @@ use rupg_types::oid;
 
 /// The column names of a FROM item or a row, in order. A `None` entry is a gap: any number of columns whose names
 /// cannot be determined before analysis.
-pub(crate) type Columns = Vec<Option<String>>;
+pub(crate) type ColumnNames = Vec<Option<String>>;
 
 /// A row that a function or a rule provides: an argument, NEW or OLD.
 #[derive(Clone)]
 pub(crate) struct RowVariable {
     pub name: String,
-    pub columns: Columns,
+    pub columns: ColumnNames,
     /// True if the rupg library can expand `name.*` for this variable in select lists and in `ROW()`, so that FlareDB
     /// need not spell out the fields there.
     pub is_expandable: bool,
@@ -39,10 +39,10 @@ pub(crate) struct NameScope<'a> {
 
 /// Tells whether a function in FROM returns a scalar value or a row, and gives its column names.
 #[derive(PartialEq)]
-enum Shape {
+enum ResultShape {
     /// The function returns a scalar value. Holds the name of its OUT parameter, if it has one.
     Scalar(Option<String>),
-    Row(Columns),
+    Row(ColumnNames),
 }
 
 /// Returns the strings in a list of parse nodes.
@@ -82,19 +82,21 @@ fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
 
 /// Returns the FROM item called `name`: either `item` itself or, if `item` is a join without an alias, one of the items
 /// that it joins.
-fn find<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
+fn find_from_item<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
     let is_named = match (alias(item), item) {
         (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
         (_, Node::RangeVar(table)) => table.relname.as_deref() == Some(name),
         (_, Node::RangeFunction(function)) => figure_colname(Some(calls(function).next()?.0)) == name,
-        (_, Node::JoinExpr(join)) => return join.larg.iter().chain(&join.rarg).find_map(|side| find(side, name)),
-        (_, Node::RangeTableSample(sample)) => return find(sample.relation.as_ref()?, name),
+        (_, Node::JoinExpr(join)) => {
+            return join.larg.iter().chain(&join.rarg).find_map(|side| find_from_item(side, name));
+        }
+        (_, Node::RangeTableSample(sample)) => return find_from_item(sample.relation.as_ref()?, name),
         _ => false,
     };
     is_named.then_some(item)
 }
 
-fn renamed(columns: Columns, aliases: &[Option<Node>]) -> Columns {
+fn apply_column_aliases(columns: ColumnNames, aliases: &[Option<Node>]) -> ColumnNames {
     let replaced = columns.iter().take(aliases.len()).take_while(|column| column.is_some()).count();
     strings(aliases).map(|name| Some(name.to_owned())).chain(columns.into_iter().skip(replaced)).collect()
 }
@@ -108,8 +110,11 @@ impl<'a> NameScope<'a> {
     /// Adds a function argument.
     pub(crate) fn declare(&mut self, name: &str, type_oid: u32) {
         self.types.push((name.to_owned(), type_oid));
-        let variable =
-            self.fields(type_oid).map(|columns| RowVariable { name: name.to_owned(), columns, is_expandable: false });
+        let variable = self.field_names(type_oid).map(|columns| RowVariable {
+            name: name.to_owned(),
+            columns,
+            is_expandable: false,
+        });
         self.variables.extend(variable);
     }
 
@@ -122,7 +127,7 @@ impl<'a> NameScope<'a> {
 
     /// The innermost FROM item of this name.
     pub(crate) fn relation(&self, name: &str) -> Option<&Node> {
-        self.items.iter().rev().find_map(|item| find(item, name))
+        self.items.iter().rev().find_map(|item| find_from_item(item, name))
     }
 
     /// Returns the row variable with this name, unless a FROM item of the same name shadows it.
@@ -139,11 +144,11 @@ impl<'a> NameScope<'a> {
     pub(crate) fn scalar_column(&self, item: &Node) -> Option<String> {
         let Node::RangeFunction(function) = item else { return None };
         let [column] = <[_; 1]>::try_from(self.columns(item)).ok()?;
-        column.filter(|_| calls(function).all(|call| matches!(self.shape(call), Shape::Scalar(_))))
+        column.filter(|_| calls(function).all(|call| matches!(self.call_shape(call), ResultShape::Scalar(_))))
     }
 
     /// The columns that `*`, `name.*` or `(expression).*` stands for.
-    pub(crate) fn expansion(&self, star: &Node) -> Columns {
+    pub(crate) fn expand_star(&self, star: &Node) -> ColumnNames {
         let name = match star {
             Node::ColumnRef(column) if column.fields.len() == 1 => {
                 return self.items.iter().flat_map(|item| self.columns(item)).collect();
@@ -159,12 +164,12 @@ impl<'a> NameScope<'a> {
         };
         (name.and_then(|name| Some(self.variable(name)?.columns.clone())))
             .or_else(|| Some(self.columns(self.relation(name?)?)))
-            .or_else(|| Some(self.analyze(star)?.into_iter().map(|target| Some(target.name)).collect()))
+            .or_else(|| Some(self.analyze_target(star)?.into_iter().map(|target| Some(target.name)).collect()))
             .unwrap_or_else(|| vec![None])
     }
 
     /// The result columns of a statement.
-    fn output(&self, statement: &Node) -> Columns {
+    fn output_columns(&self, statement: &Node) -> ColumnNames {
         let (table, others, returning) = match statement {
             Node::SelectStmt(select) => return self.select_output(select),
             Node::InsertStmt(insert) => (&insert.relation, &[][..], &insert.returningClause),
@@ -180,7 +185,7 @@ impl<'a> NameScope<'a> {
     }
 
     /// The result columns of a query.
-    pub(crate) fn select_output(&self, select: &SelectStmt) -> Columns {
+    pub(crate) fn select_output(&self, select: &SelectStmt) -> ColumnNames {
         let mut inner = NameScope { items: select.fromClause.iter().flatten().cloned().collect(), ..self.clone() };
         for query in select.withClause.iter().flat_map(|with| &with.ctes) {
             if let Some(Node::CommonTableExpr(query)) = query {
@@ -196,7 +201,7 @@ impl<'a> NameScope<'a> {
         }
         let names = |target: &Node| match target {
             Node::ResTarget(target) => match (&target.val, &target.name) {
-                (Some(star), _) if is_star(star) => inner.expansion(star),
+                (Some(star), _) if is_star(star) => inner.expand_star(star),
                 (_, Some(name)) => vec![Some(name.to_string())],
                 (value, None) => vec![Some(figure_colname(value.as_ref()))],
             },
@@ -206,11 +211,11 @@ impl<'a> NameScope<'a> {
     }
 
     /// The columns of a FROM item.
-    pub(crate) fn columns(&self, item: &Node) -> Columns {
+    pub(crate) fn columns(&self, item: &Node) -> ColumnNames {
         let columns_of = |part: &Option<Node>| Vec::from_iter(part.iter().flat_map(|part| self.columns(part)));
         let columns = match item {
             Node::RangeVar(table) => self.table_columns(table).unwrap_or_else(|| vec![None]),
-            Node::RangeSubselect(query) => query.subquery.iter().flat_map(|query| self.output(query)).collect(),
+            Node::RangeSubselect(query) => query.subquery.iter().flat_map(|query| self.output_columns(query)).collect(),
             Node::RangeTableSample(sample) => columns_of(&sample.relation),
             Node::RangeFunction(function) => self.function_columns(function),
             Node::RangeTableFunc(table) => Vec::from_iter(table.columns.iter().map(|column| match column {
@@ -219,30 +224,30 @@ impl<'a> NameScope<'a> {
             })),
             Node::JoinExpr(join) => {
                 let (left, right) = (columns_of(&join.larg), columns_of(&join.rarg));
-                let mut merged = renamed(Vec::new(), &join.usingClause);
+                let mut merged = apply_column_aliases(Vec::new(), &join.usingClause);
                 merged.extend(left.iter().filter(|column| join.isNatural && right.contains(column)).cloned());
                 let others = left.into_iter().chain(right).filter(|column| !merged.contains(column));
                 merged.iter().cloned().chain(others).collect()
             }
             _ => vec![None],
         };
-        renamed(columns, alias(item).map_or(&[], |alias| &alias.colnames))
+        apply_column_aliases(columns, alias(item).map_or(&[], |alias| &alias.colnames))
     }
 
-    fn table_columns(&self, table: &RangeVar) -> Option<Columns> {
+    fn table_columns(&self, table: &RangeVar) -> Option<ColumnNames> {
         let names = Vec::from_iter(table.schemaname.as_deref().into_iter().chain(table.relname.as_deref()));
         if let Some(at) = self.queries.iter().rposition(|query| names.len() == 1 && query.ctename == table.relname) {
             let (query, earlier) =
                 (&self.queries[at], NameScope { queries: self.queries[..at].to_vec(), ..self.clone() });
-            return Some(renamed(earlier.output(query.ctequery.as_ref()?), &query.aliascolnames));
+            return Some(apply_column_aliases(earlier.output_columns(query.ctequery.as_ref()?), &query.aliascolnames));
         }
-        self.fields(match self.env.transition_table(names.last()?).filter(|_| names.len() == 1) {
+        self.field_names(match self.env.transition_table(names.last()?).filter(|_| names.len() == 1) {
             Some(relation) => self.env.catalog()?.relation(relation)?.row_type,
             None => rupg_analyze::relation_row_type(self.env, &names).ok()??,
         })
     }
 
-    fn fields(&self, type_oid: u32) -> Option<Columns> {
+    fn field_names(&self, type_oid: u32) -> Option<ColumnNames> {
         Some(
             rupg_analyze::row_type_fields(self.env, types::base(type_oid))?
                 .into_iter()
@@ -251,26 +256,26 @@ impl<'a> NameScope<'a> {
         )
     }
 
-    fn function_columns(&self, function: &RangeFunction) -> Columns {
+    fn function_columns(&self, function: &RangeFunction) -> ColumnNames {
         let alias = function.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
         let alias = alias.filter(|_| function.functions.len() == 1);
-        let columns = calls(function).flat_map(|call| match self.shape(call) {
-            Shape::Row(columns) => columns,
-            Shape::Scalar(None) => vec![Some(alias.map_or_else(|| figure_colname(Some(call.0)), str::to_owned))],
-            Shape::Scalar(name) => vec![name],
+        let columns = calls(function).flat_map(|call| match self.call_shape(call) {
+            ResultShape::Row(columns) => columns,
+            ResultShape::Scalar(None) => vec![Some(alias.map_or_else(|| figure_colname(Some(call.0)), str::to_owned))],
+            ResultShape::Scalar(name) => vec![name],
         });
         columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
     }
 
     /// Determines whether a function call in FROM returns a scalar or a row, and its column names. If all overloads of
     /// the function agree on this, no analysis is needed. Otherwise the call is analysed to find the right overload.
-    fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
+    fn call_shape(&self, (call, definitions): (&Node, &List)) -> ResultShape {
         if !definitions.is_empty() {
             let name = |column: &Option<Node>| match column {
                 Some(Node::ColumnDef(column)) => column.colname.as_deref().map(str::to_owned),
                 _ => None,
             };
-            return Shape::Row(definitions.iter().map(name).collect());
+            return ResultShape::Row(definitions.iter().map(name).collect());
         }
         let by_name = || {
             let Node::FuncCall(call) = call else { return None };
@@ -279,31 +284,34 @@ impl<'a> NameScope<'a> {
             shapes.next()?.filter(|first| shapes.all(|other| other.as_ref() == Some(first)))
         };
         let by_analysis = || {
-            let expr = self.analyze(call)?.pop()?.expr;
+            let expr = self.analyze_target(call)?.pop()?.expr;
             let rupg_analyze::ExprKind::Func(call) = &expr.kind else { return self.result_shape(None, expr.ty) };
             self.result_shape(builtin::proc_by_oid(call.oid), expr.ty)
         };
-        by_name().or_else(by_analysis).unwrap_or_else(|| Shape::Row(vec![None]))
+        by_name().or_else(by_analysis).unwrap_or_else(|| ResultShape::Row(vec![None]))
     }
 
-    fn result_shape(&self, function: Option<&ProcRow>, result: u32) -> Option<Shape> {
+    fn result_shape(&self, function: Option<&ProcRow>, result: u32) -> Option<ResultShape> {
         let modes = function.and_then(|row| row.argmodes).unwrap_or_default();
         let name = |at: usize| function?.argnames?.get(at).filter(|name| !name.is_empty()).map(ToString::to_string);
         let mut outputs = (0..modes.len()).filter(|at| matches!(modes[*at], b'o' | b'b' | b't')).map(name);
         match result {
-            oid::RECORD => Some(Shape::Row(outputs.collect())),
+            oid::RECORD => Some(ResultShape::Row(outputs.collect())),
             _ if types::is_polymorphic(result) => None,
-            _ => Some(self.fields(result).map_or_else(|| Shape::Scalar(outputs.next().flatten()), Shape::Row)),
+            _ => Some(
+                self.field_names(result)
+                    .map_or_else(|| ResultShape::Scalar(outputs.next().flatten()), ResultShape::Row),
+            ),
         }
     }
 
     /// Returns the type of an expression over the FROM items in scope. `None` if its analysis fails.
     pub(crate) fn type_of(&self, value: &Node) -> Option<u32> {
-        Some(self.analyze(value)?.pop()?.expr.ty)
+        Some(self.analyze_target(value)?.pop()?.expr.ty)
     }
 
     /// Analyses one select-list item against the FROM items in scope. `None` if the analysis fails.
-    fn analyze(&self, value: &Node) -> Option<Vec<Target>> {
+    fn analyze_target(&self, value: &Node) -> Option<Vec<Target>> {
         let target = ResTarget { val: Some(value.clone()), ..ResTarget::default() };
         let ctes = self.queries.iter().map(|query| Some(Node::CommonTableExpr(Box::new(query.clone())))).collect();
         let select = SelectStmt {

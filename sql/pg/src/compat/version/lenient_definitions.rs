@@ -13,7 +13,7 @@ fn options(list: &List) -> impl Iterator<Item = &DefElem> {
 /// only later versions allow. rupg has stand-ins for the functions of PostgreSQL's test library.
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
-        Node::CreateFunctionStmt(create) if extensions::linked(node).is_none() => {
+        Node::CreateFunctionStmt(create) if extensions::recognize_native_object(node).is_none() => {
             let argument = |name: &str| {
                 options(&create.options).find(|candidate| candidate.defname.as_deref() == Some(name))?.arg.as_ref()
             };

@@ -12,31 +12,31 @@ use rupg_types::{Value, oid};
 
 /// Returns true if a call could print a `pg_lsn` or an [object's name](crate::extensions::object_names): the built-in
 /// function converts its arguments to text or JSON, like `concat` or `to_json`, and their `types` may contain one.
-pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
+pub(crate) fn may_print_lsn(function: &ProcRow, types: &[u32]) -> bool {
     let is_pseudo_type = |type_oid: &u32| builtin::type_by_oid(*type_oid).is_some_and(|row| row.kind == b'p');
     function.oid < rupg_catalog::FIRST_NORMAL_OID
         && (function.rettype == oid::CSTRING
             || matches!(function.rettype, oid::TEXT | oid::JSON | oid::JSONB)
                 && function.argtypes.iter().any(is_pseudo_type))
-        && types.iter().any(|type_oid| may_contain(*type_oid))
+        && types.iter().any(|type_oid| may_need_reformat(*type_oid))
 }
 
-fn may_contain(type_oid: u32) -> bool {
+fn may_need_reformat(type_oid: u32) -> bool {
     let base_oid = base_type(type_oid);
     matches!(base_oid, oid::PG_LSN | oid::PG_NDISTINCT | oid::PG_DEPENDENCIES | oid::ANYARRAY | oid::REGTYPE)
-        || crate::extensions::object_names::alias_type(base_oid).is_some()
+        || crate::extensions::object_names::reg_type(base_oid).is_some()
         || is_row_type(base_oid)
-        || (element(base_oid) != 0 && may_contain(element(base_oid)))
+        || (element(base_oid) != 0 && may_need_reformat(element(base_oid)))
 }
 
 /// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 15.
 #[inline]
-pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
-    if !contains(type_oid, value) {
+pub(crate) fn to_printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
+    if !needs_reformat(type_oid, value) {
         return (type_oid, Cow::Borrowed(value));
     }
     let mut value = value.clone();
-    (substitute(type_oid, &mut value), Cow::Owned(value))
+    (replace_with_text(type_oid, &mut value), Cow::Owned(value))
 }
 
 /// Returns a call's argument types and values with each `pg_lsn` replaced by its text in PostgreSQL 15's format.
@@ -44,21 +44,24 @@ pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);
     let changed = typed()
-        .map(|(value_type, value)| printable(*value_type, value))
+        .map(|(value_type, value)| to_printable(*value_type, value))
         .map(|(value_type, value)| (value_type, value.into_owned()));
-    typed().any(|(value_type, value)| contains(*value_type, value)).then(|| changed.unzip())
+    typed().any(|(value_type, value)| needs_reformat(*value_type, value)).then(|| changed.unzip())
 }
 
-fn contains(type_oid: u32, value: &Value) -> bool {
+fn needs_reformat(type_oid: u32, value: &Value) -> bool {
     match value {
         Value::Int8(_) => type_oid != oid::INT8 && base_type(type_oid) == oid::PG_LSN,
         Value::Bytea(bytes) => is_statistics_text(type_oid, bytes),
         Value::Record(_) if type_oid == oid::ANYARRAY => true,
         Value::Array(array) => {
             let element_type = element(base_type(type_oid));
-            may_contain(element_type) && array.values.iter().flatten().any(|item| contains(element_type, item))
+            may_need_reformat(element_type)
+                && array.values.iter().flatten().any(|item| needs_reformat(element_type, item))
         }
-        Value::Record(row) => row.types.iter().zip(&row.values).any(|(field_type, field)| contains(*field_type, field)),
+        Value::Record(row) => {
+            row.types.iter().zip(&row.values).any(|(field_type, field)| needs_reformat(*field_type, field))
+        }
         _ => false,
     }
 }
@@ -69,7 +72,7 @@ fn is_statistics_text(type_oid: u32, bytes: &[u8]) -> bool {
 }
 
 /// Replaces each `pg_lsn` in `value` with its text, and returns the value's new type.
-fn substitute(type_oid: u32, value: &mut Value) -> u32 {
+fn replace_with_text(type_oid: u32, value: &mut Value) -> u32 {
     let base_oid = base_type(type_oid);
     match value {
         Value::Int8(position) if base_oid == oid::PG_LSN => {
@@ -84,10 +87,10 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             let first_type = row.types.first().copied().unwrap_or(oid::TEXT_ARRAY);
             row.values.truncate(1);
             *value = row.values.pop().unwrap_or(Value::Null);
-            return substitute(first_type, value);
+            return replace_with_text(first_type, value);
         }
         Value::Array(array) => {
-            array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(base_oid), item));
+            array.values.iter_mut().flatten().for_each(|item| _ = replace_with_text(element(base_oid), item));
             if base_type(element(base_oid)) == oid::PG_LSN {
                 return oid::TEXT_ARRAY;
             }
@@ -96,7 +99,7 @@ fn substitute(type_oid: u32, value: &mut Value) -> u32 {
             .types
             .iter_mut()
             .zip(&mut row.values)
-            .for_each(|(field_type, field)| *field_type = substitute(*field_type, field)),
+            .for_each(|(field_type, field)| *field_type = replace_with_text(*field_type, field)),
         _ => {}
     }
     type_oid

@@ -27,7 +27,7 @@ const WITHOUT_POSITION: [&str; 7] = [
 ];
 
 /// Returns `error` as PostgreSQL 15 reports it, or `None` if no table has it.
-pub(in crate::compat) fn of(error: &Error) -> Option<Error> {
+pub(in crate::compat) fn to_pg15_wording(error: &Error) -> Option<Error> {
     let replaced = |text: &str, table: &[(&str, &str)]| {
         table.iter().find(|(newer, _)| text.contains(newer)).map(|(newer, older)| text.replace(newer, older))
     };

@@ -55,7 +55,7 @@ pub fn later_function(oid: u32) -> bool {
 
 /// Changes a run-time error to match PostgreSQL 15, like [`worded`]. `functions` are the oids of the functions that the
 /// statement calls, on which the SQLSTATE may depend.
-pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
+pub(crate) fn adapt_runtime_error(error: Error, functions: &[u32]) -> Error {
     /// The oids of `json_object` and `jsonb_object`. The SQLSTATE of the "NULL key" error is changed to PostgreSQL 15's
     /// 22023 for all functions except these.
     const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
@@ -69,15 +69,15 @@ pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
 
 /// Rewords an error to match PostgreSQL 15. For example, later versions put into DETAIL what version 15 puts into HINT.
 pub fn worded(error: Error) -> Error {
-    if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
+    if let Some(refusal) = crate::extensions::base_type::catalog::translate_error(&error) {
         return refusal;
     }
-    if let Some(refusal) =
-        crate::compat::rows::anonymous_rows::refusal(&error).or_else(|| crate::compat::any_array::refusal(&error))
+    if let Some(refusal) = crate::compat::rows::anonymous_rows::unsupported_error(&error)
+        .or_else(|| crate::compat::any_array::unsupported_error(&error))
     {
         return refusal;
     }
-    if let Some(older) = super::older_wording::of(&error) {
+    if let Some(older) = super::older_wording::to_pg15_wording(&error) {
         return older;
     }
     if error.message() == "failed to coerce array element type as expected" {
@@ -173,7 +173,7 @@ pub fn undefined(oid: u32) -> Error {
 
 /// Returns the error 42846 if the query casts between `bytea` and an integer type. PostgreSQL 15 has no such casts.
 /// Returns 42804 for a cast of an empty or nested ARRAY to `oidvector` or `int2vector`.
-pub(crate) fn later_cast(query: &Query) -> Option<Error> {
+pub(crate) fn newer_cast_error(query: &Query) -> Option<Error> {
     let is_later = |expr: &Expr, _| match &expr.kind {
         ExprKind::Func(call) if later_function(call.oid) && matches!(call.form, FuncForm::ExplicitCast) => {
             let [from, to] = [call.args.first()?.ty, expr.ty].map(rupg_types::format_type);
@@ -197,7 +197,7 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
 ///
 /// A failed analysis does not reveal the type of a cast's operand. So each cast in turn is changed to the impossible
 /// `x::circle`, and the type is read from the error "cannot cast type … to circle".
-pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
+pub(crate) fn find_preceding_newer_cast(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
     /// The maximum number of casts to examine. Each one costs a full analysis.
     const MAX_TRIALS: usize = 16;
     const TARGETS: [(&str, &str); 4] =
@@ -234,7 +234,7 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
 ///
 /// Fails with 22P02 for newer number formats such as `0x1F` and `1_000`. Strips the leading zeros of an `oid` value,
 /// which later versions read as octal.
-pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
+pub(crate) fn adapt_input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     let word = || text.trim().trim_start_matches(['+', '-']);
     number_syntax::check_number(oid, text)?;
     if oid == rupg_types::oid::OID
@@ -251,11 +251,11 @@ pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
 }
 
 /// Calls the input function of the type `oid`, with the syntax of PostgreSQL 15.
-pub(crate) fn input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
-    if crate::extensions::object_names::occur_in_type(oid, session.catalog()) {
+pub(crate) fn parse_input(oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
+    if crate::extensions::object_names::type_has_reg_oids(oid, session.catalog()) {
         return crate::extensions::base_type::forms::input(oid, text, -1, session);
     }
-    input_values::checked(oid, text, rupg_func::input(oid, &input_text(oid, text)?, -1, session)?)
+    input_values::validate_parsed(oid, text, rupg_func::input(oid, &adapt_input_text(oid, text)?, -1, session)?)
 }
 
 /// Changes the error for an unknown name of `regclass` or its kin to 3F000 if its schema is unknown too.
@@ -279,7 +279,7 @@ pub(crate) fn with_missing_schema(error: Error, type_oid: u32, text: &str, env: 
 pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
     number_syntax::check_input(call.ret, text, call.session)?;
-    let value = input(call.ret, text, call.session)?;
+    let value = parse_input(call.ret, text, call.session)?;
     if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
         rupg_exec::check_input(call.ret, &value, call.session)?;
     }
@@ -357,7 +357,7 @@ const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_073, 16_383);
 
 /// Computes `round(numeric, places)` or `trunc` for more places than the rupg library supports.
-pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
+pub(crate) fn round_or_trunc(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
     let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
     let digits = numeric_text(value).replace('.', "");
     let (true, Ok(number)) = (places.unsigned_abs() > THEIR_PLACES.unsigned_abs(), digits.parse::<BigInt>()) else {
@@ -373,7 +373,7 @@ pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value
     };
     let rounded = if places < 0 { rounded * ten(places) } else { rounded };
     let scale = usize::try_from(places).unwrap_or(0);
-    decimal(&rounded, negative, scale).map(|value| Some(Value::Numeric(value)))
+    numeric_from_digits(&rounded, negative, scale).map(|value| Some(Value::Numeric(value)))
 }
 
 pub(crate) fn numeric_text(value: &Numeric) -> String {
@@ -383,7 +383,7 @@ pub(crate) fn numeric_text(value: &Numeric) -> String {
 }
 
 /// Builds a numeric from its digits, of which `scale` are after the decimal point.
-pub(crate) fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
+pub(crate) fn numeric_from_digits(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
     let text = format!("{digits:0>width$}", width = scale + 1);
     let (before, after) = text.split_at(text.len() - scale);
     let sign = if negative && !digits.is_zero() { "-" } else { "" };
@@ -427,5 +427,5 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let (negative, above, below) =
         (above.is_negative() != below.is_negative(), above.abs() * ten(scale) * 2, below.abs());
     let rounded: BigInt = (above + &below) / (below * 2);
-    decimal(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
+    numeric_from_digits(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
 }

@@ -7,7 +7,7 @@ use rupg_sql::nodes::{InsertStmt, Node};
 use crate::parse::tokens::{Edits, Tokens};
 
 /// The columns that DO UPDATE sets to DEFAULT, with the location of each keyword.
-pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
+pub(crate) fn default_assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
     let mut found = Vec::new();
     for target in insert.onConflictClause.iter().flat_map(|clause| &clause.targetList) {
         let Some(Node::ResTarget(target)) = target else { continue };
@@ -29,9 +29,9 @@ pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
 
 /// Rewrites `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view whose column `c` has no default. DEFAULT becomes the
 /// default of the column's type, or NULL. The rupg library would wrongly use the base table's default.
-pub(crate) fn correct(insert: &InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) {
-    for (column, location) in assignments(insert) {
-        if let (Some(at), Some(value)) = (tokens.at(location), type_default(insert, column, env)) {
+pub(crate) fn rewrite_default_assignments(insert: &InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) {
+    for (column, location) in default_assignments(insert) {
+        if let (Some(at), Some(value)) = (tokens.token_index(location), type_default(insert, column, env)) {
             edits.replace(tokens.span(at..at + 1), format!(" ({value}) "));
         }
     }

@@ -7,7 +7,7 @@ use rupg_sql::nodes::{InsertStmt, List, Node};
 use crate::{
     compat::source::scope::{is_star, strings},
     parse::{
-        parsed::qualified,
+        parsed::qualified_name,
         tokens::{Edits, Tokens},
         walk::each_node,
     },
@@ -15,7 +15,7 @@ use crate::{
 
 /// Returns the location of each `excluded` or `excluded.*` in DO UPDATE that stands for one value, with whether it has
 /// the star.
-pub(crate) fn references(insert: &mut InsertStmt) -> Vec<(i32, bool)> {
+pub(crate) fn whole_row_references(insert: &mut InsertStmt) -> Vec<(i32, bool)> {
     let (mut found, mut expanded) = (Vec::new(), Vec::new());
     let Some(conflict) = insert.onConflictClause.as_deref_mut() else { return found };
     let stars = |list: &List| {
@@ -39,8 +39,13 @@ pub(crate) fn references(insert: &mut InsertStmt) -> Vec<(i32, bool)> {
 }
 
 /// Rewrites these references to `CAST(ROW(excluded.*) AS view)`, if the statement's target is a view.
-pub(crate) fn correct(insert: &mut InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) -> Option<()> {
-    let found = Some(references(insert)).filter(|found| !found.is_empty())?;
+pub(crate) fn rewrite_excluded_refs(
+    insert: &mut InsertStmt,
+    env: &dyn Env,
+    tokens: &Tokens<'_>,
+    edits: &mut Edits,
+) -> Option<()> {
+    let found = Some(whole_row_references(insert)).filter(|found| !found.is_empty())?;
     let (name, catalog) = (insert.relation.as_deref()?, env.catalog()?);
     let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
     let view = catalog
@@ -49,8 +54,8 @@ pub(crate) fn correct(insert: &mut InsertStmt, env: &dyn Env, tokens: &Tokens<'_
     let schema = catalog.schema(view.namespace).map_or("public", |schema| schema.name.as_str());
     let is_column = view.columns.iter().any(|column| column.name == "excluded");
     for (location, has_star) in found.into_iter().filter(|(_, has_star)| *has_star || !is_column) {
-        let at = tokens.at(location)?;
-        let row = format!(" CAST(ROW(excluded.*) AS {}) ", qualified(schema, &view.name));
+        let at = tokens.token_index(location)?;
+        let row = format!(" CAST(ROW(excluded.*) AS {}) ", qualified_name(schema, &view.name));
         edits.replace(tokens.span(at..at + if has_star { 3 } else { 1 }), row);
     }
     Some(())

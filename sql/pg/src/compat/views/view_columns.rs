@@ -8,7 +8,7 @@ use rupg_sql::nodes::{Node, ObjectType, SelectStmt};
 use crate::{
     compat::source::scope::is_star,
     parse::{
-        parsed::{parse, qualified, quoted},
+        parsed::{parse, qualified_name, quoted},
         tokens::{Edits, Tokens},
     },
 };
@@ -17,7 +17,7 @@ use crate::{
 /// view's oid and a new definition whose query uses those names as its output aliases.
 ///
 /// Returns `None` for any other statement, and for a view that is not automatically updatable.
-pub(crate) fn corrected<E: Env>(statement: &Node, env: impl FnOnce() -> E) -> Option<(u32, ViewInfo)> {
+pub(crate) fn renamed_view_definition<E: Env>(statement: &Node, env: impl FnOnce() -> E) -> Option<(u32, ViewInfo)> {
     let name = match statement {
         Node::ViewStmt(view) if !view.aliases.is_empty() => view.view.as_deref()?,
         Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_COLUMN => rename.relation.as_deref()?,
@@ -31,19 +31,19 @@ pub(crate) fn corrected<E: Env>(statement: &Node, env: impl FnOnce() -> E) -> Op
     if !matches!(select.fromClause[..], [Some(Node::RangeVar(_))]) || query.grouped || !query.distinct.is_empty() {
         return None;
     }
-    let text = edits(&Tokens::new(&stored.text), select, &query, view)?.apply(&stored.text)?;
+    let text = column_alias_edits(&Tokens::new(&stored.text), select, &query, view)?.apply(&stored.text)?;
     Some((view.oid, ViewInfo { text, ..stored.clone() }))
 }
 
-fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relation) -> Option<Edits> {
+fn column_alias_edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relation) -> Option<Edits> {
     let (table, mut edits) = (query.relations.first()?, Edits::default());
     let listed = table.alias.clone().unwrap_or_default();
     let columns = listed.iter().chain(table.columns.iter().skip(listed.len()).map(|column| &column.name));
-    let columns = Vec::from_iter(columns.map(|name| qualified(&table.name, name)));
+    let columns = Vec::from_iter(columns.map(|name| qualified_name(&table.name, name)));
     let mut names = view.columns.iter().map(|column| quoted(&column.name));
     for target in select.targetList.iter().flatten() {
         let Node::ResTarget(target) = target else { return None };
-        let start = tokens.at(target.location)?;
+        let start = tokens.token_index(target.location)?;
         let end = tokens.target_end(start);
         match target.val.as_ref()? {
             value @ Node::ColumnRef(_) if is_star(value) => {
@@ -51,9 +51,9 @@ fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relatio
                 edits.replace(tokens.span(start..end), Vec::from_iter(list).join(","));
             }
             value if is_star(value) => return None,
-            _ if target.name.is_none() => edits.append(tokens, end - 1, format!(" AS {} ", names.next()?)),
+            _ if target.name.is_none() => edits.insert_after(tokens, end - 1, format!(" AS {} ", names.next()?)),
             _ => {
-                let alias = if tokens.is(end - 2, &["as"]) { end - 2 } else { end - 1 };
+                let alias = if tokens.is_any_of(end - 2, &["as"]) { end - 2 } else { end - 1 };
                 edits.replace(tokens.span(alias..end), format!(" AS {} ", names.next()?));
             }
         }
@@ -65,9 +65,9 @@ fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relatio
             && let Some(Node::ColumnRef(column)) = &key.node
             && let [Some(Node::String(name))] = &column.fields[..]
         {
-            let (at, name) = (tokens.at(column.location)?, name.to_string());
+            let (at, name) = (tokens.token_index(column.location)?, name.to_string());
             let output = query.targets.iter().position(|target| !target.junk && target.name == name);
-            let input = || Some(qualified(&table.name, &name)).filter(|column_name| columns.contains(column_name));
+            let input = || Some(qualified_name(&table.name, &name)).filter(|column_name| columns.contains(column_name));
             if let Some(key) = output.map(|index| (index + 1).to_string()).or_else(input) {
                 edits.replace(tokens.span(at..at + 1), format!(" {key} "));
             }

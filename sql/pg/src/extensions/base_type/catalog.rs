@@ -19,7 +19,9 @@ use rupg_pgcatalog::builtin::{self, NewDomainRows, SessionDomain, SessionType, T
 use rupg_sql::nodes::{Node, ObjectType};
 use rupg_types::{Value, oid};
 
-use super::{BaseType, INSTALLED, exactly, installed, own_operator, runtime, within};
+use super::{
+    BaseType, INSTALLED, comparison_operator_name, find_by_oid, find_through_arrays, installed_types, runtime,
+};
 use crate::{
     extensions::ALL,
     parse::parsed::{not_yet, parse},
@@ -36,7 +38,7 @@ const ENUM_OUT: u32 = 3507;
 
 /// Recognises the `CREATE TYPE name` of an extension's base type. Returns the type's definition, and a CREATE DOMAIN
 /// over `text` to run in its place, because the rupg library cannot create base types.
-pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
+pub(crate) fn declared_base_type(node: &Node) -> Option<(&'static BaseType, Node)> {
     let Node::DefineStmt(define) = node else { return None };
     let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
     let mut all = ALL.iter().flat_map(|extension| extension.types);
@@ -46,7 +48,7 @@ pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
 }
 
 /// Records that the domain just created in `catalog` emulates the extension type `base`. Called after the CREATE DOMAIN
-/// that [`declared`] returns has run.
+/// that [`declared_base_type`] returns has run.
 pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> {
     let object = crate::oids::object_of(catalog.next_oid());
     let domain_row = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
@@ -66,18 +68,18 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
 
 /// Adds to `all`, a type list for the rupg library, the extra entries that extension-defined types need, such as their
 /// operators. As a side effect, it may replace the types registered with rupg on this thread.
-pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
-    if installed(catalog).next().is_none() {
+pub(crate) fn add_extension_entries(all: &mut Vec<SessionType>, catalog: &Catalog) {
+    if installed_types(catalog).next().is_none() {
         return;
     }
-    for (row, base) in catalog.types().filter_map(|row| Some((row, exactly(row.oid)?))) {
+    for (row, base) in catalog.types().filter_map(|row| Some((row, find_by_oid(row.oid)?))) {
         if !base.is_text {
-            all.insert(0, hiding(row));
+            all.insert(0, as_base_type(row));
         }
-        all.extend(comparisons(row, base));
+        all.extend(comparison_operators(row, base));
     }
-    if installed(catalog).any(|base| base.modifier.is_some()) {
-        all.push(modifier_input());
+    if installed_types(catalog).any(|base| base.modifier.is_some()) {
+        all.push(typmodin_function());
     }
     builtin::use_session_types(all.clone());
     for operator_row in all {
@@ -85,14 +87,14 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
         for (_, stored) in &mut domain.checks {
             // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see `check`). If it
             // does, store an empty expression, so that evaluating the constraint raises an error.
-            *stored = prepared(stored, catalog).unwrap_or_default();
+            *stored = lower_stored_expr(stored, catalog).unwrap_or_default();
         }
     }
 }
 
-fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
+fn lower_stored_expr(stored: &str, catalog: &Catalog) -> Result<String> {
     let mut expr = node::read(stored)?;
-    super::prepare(&mut expr, catalog)?;
+    super::prepare_expression(&mut expr, catalog)?;
     node::write(&expr)
 }
 
@@ -101,7 +103,7 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
 ///
 /// The rupg library has no direct way to declare such an entry. It is therefore declared as the array type of a dummy
 /// domain: rupg then copies its `pg_type` row from the template that [`install`] added.
-fn hiding(row: &Type) -> SessionType {
+fn as_base_type(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
         name: format!("{} template", row.name),
@@ -119,11 +121,12 @@ fn hiding(row: &Type) -> SessionType {
 ///
 /// For a text-like type such as `citext`, they have the oids of the `text` operators. The reason is that row
 /// comparisons such as `(a, b) < (c, d)` work only with operators of a built-in operator family.
-fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
+fn comparison_operators(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
     let all = builtin::operators().iter().filter(move |operator| operator.left == like && operator.right == like);
-    all.filter(|operator_row| own_operator(operator_row.code).is_some()).zip(row.oid + SPARE_OIDS + 3..).map(
-        |(operator_row, spare)| {
+    all.filter(|operator_row| comparison_operator_name(operator_row.code).is_some())
+        .zip(row.oid + SPARE_OIDS + 3..)
+        .map(|(operator_row, spare)| {
             SessionType::Operator(builtin::SessionOperator {
                 oid: if base.is_text { operator_row.oid } else { spare },
                 name: operator_row.name.to_owned(),
@@ -138,8 +141,7 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
                 negator: operator_row.negator,
                 code: operator_row.code,
             })
-        },
-    )
+        })
 }
 
 /// Returns a fake `typmodin` function, so that the analyser accepts the modifier in `vector(3)`. The modifier is parsed
@@ -147,7 +149,7 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
 ///
 /// The function has the oid 0, because that is the `typmodin` that the rupg library looks up for every user-defined
 /// type.
-fn modifier_input() -> SessionType {
+fn typmodin_function() -> SessionType {
     SessionType::Function(builtin::SessionFunction {
         oid: 0,
         name: String::new(),
@@ -171,14 +173,14 @@ fn modifier_input() -> SessionType {
     })
 }
 
-/// Validates a type modifier that the analyser has parsed with [`modifier_input`]. Fails with 42601 if the type takes
+/// Validates a type modifier that the analyser has parsed with [`typmodin_function`]. Fails with 42601 if the type takes
 /// no modifier, and with 22023 if the modifier is too large.
 pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     if type_mod < 0 {
         return Ok(());
     }
-    let Some(row) = builtin::type_by_oid(super::element(oid).unwrap_or(oid)) else { return Ok(()) };
-    match exactly(row.oid).and_then(|base| base.modifier.as_ref()) {
+    let Some(row) = builtin::type_by_oid(super::element_type(oid).unwrap_or(oid)) else { return Ok(()) };
+    match find_by_oid(row.oid).and_then(|base| base.modifier.as_ref()) {
         Some(modifier) => (modifier.check)(type_mod),
         None if row.modin != 0 => Ok(()),
         None => {
@@ -189,11 +191,11 @@ pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
 
 /// Fails with 0A000 if a new range type, partition key or domain check uses an extension-defined type in an unsupported
 /// way. In these places, the rupg library would wrongly compare the type's values as plain text.
-pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
-    if installed(catalog).next().is_none() {
+pub(crate) fn check_supported_use(statement: &Node, catalog: &Catalog) -> Result<()> {
+    if installed_types(catalog).next().is_none() {
         return Ok(());
     }
-    let refuse = |description: &str, oid: u32| match within(oid) {
+    let refuse = |description: &str, oid: u32| match find_through_arrays(oid) {
         Some((_, base)) => Err(not_yet(&format!("{description} of type {}", base.name))),
         None => Ok(()),
     };
@@ -210,7 +212,9 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
         }),
         Node::CreateDomainStmt(_) => {
             let checks = catalog.constraints().filter(|constraint| constraint.domain != 0);
-            checks.filter_map(|check| check.expr.as_deref()).try_for_each(|stored| prepared(stored, catalog).map(drop))
+            checks
+                .filter_map(|check| check.expr.as_deref())
+                .try_for_each(|stored| lower_stored_expr(stored, catalog).map(drop))
         }
         _ => Ok(()),
     }
@@ -218,8 +222,8 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
 
 /// Returns what to show in the `pg_type` column `column` for an extension-defined type. The type is stored as a domain,
 /// so columns such as `typtype` must be overridden. Returns `None` if the stored value is already right.
-pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
-    let base = exactly(oid)?;
+pub(crate) fn pg_type_override(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
+    let base = find_by_oid(oid)?;
     let function = |suffix: &str| {
         let is_it = |name: &str| name.strip_prefix(base.name).is_some_and(|rest| rest.trim_matches('_') == suffix);
         catalog.functions().find(|function| is_it(&function.name)).map(|function| Value::Oid(function.oid))
@@ -240,7 +244,7 @@ pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> 
 /// Extension types such as `hstore` are presented to the rupg library as enums, which causes misleading errors such as
 /// "invalid input value for enum". If `error` is one of those, returns a "not supported" error (0A000) to report
 /// instead.
-pub(crate) fn refusal(error: &Error) -> Option<Error> {
+pub(crate) fn translate_error(error: &Error) -> Option<Error> {
     let is_about = |begin: &str| {
         let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;
         let all = INSTALLED.read().unwrap_or_else(PoisonError::into_inner);

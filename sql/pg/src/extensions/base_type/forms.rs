@@ -7,31 +7,41 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
-use super::{BaseType, below, element, is_distinct, within};
+use super::{BaseType, element_type, find_through_arrays, find_through_domains, is_non_text_type};
 use crate::{
     extensions::object_names,
     parse::row_text::{fields, split_row},
 };
 
 /// Transforms one value of an extension-defined type, given as its output text. `None` leaves the value unchanged.
-pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
+pub(super) type ValueTransform<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
 
 /// Applies `change` to each value of an extension-defined type inside `value`, including array elements and row fields.
 /// A row also records its fields' types, and each of those is replaced with `field(type)`.
-pub(super) fn change_each(type_oid: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
+pub(super) fn transform_each(
+    type_oid: u32,
+    value: &mut Value,
+    change: ValueTransform<'_>,
+    field: fn(u32) -> u32,
+) -> Result<()> {
     match value {
         Value::Text(text) => {
-            if let Some(new) = below(type_oid).map(|(_, base)| change(base, text)).transpose()?.flatten() {
+            if let Some(new) = find_through_domains(type_oid).map(|(_, base)| change(base, text)).transpose()?.flatten()
+            {
                 *value = new;
             }
         }
         Value::Array(array) => {
-            let element_type = element(type_oid).unwrap_or_default();
-            array.values.iter_mut().flatten().try_for_each(|value| change_each(element_type, value, change, field))?;
+            let element_type = element_type(type_oid).unwrap_or_default();
+            array
+                .values
+                .iter_mut()
+                .flatten()
+                .try_for_each(|value| transform_each(element_type, value, change, field))?;
         }
         Value::Record(record) => {
             for (field_type, value) in record.types.iter_mut().zip(&mut record.values) {
-                change_each(*field_type, value, change, field)?;
+                transform_each(*field_type, value, change, field)?;
                 *field_type = field(*field_type);
             }
         }
@@ -41,12 +51,12 @@ pub(super) fn change_each(type_oid: u32, value: &mut Value, change: Change<'_>, 
 }
 
 /// Checks a value, or an array of values, against a type modifier.
-pub(crate) fn fit(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Value> {
+pub(crate) fn check_typmod(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     let check = |base: &BaseType, text: &str| match &base.modifier {
         Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
         _ => Ok(None),
     };
-    change_each(type_oid, &mut value, &check, |field_type| field_type)?;
+    transform_each(type_oid, &mut value, &check, |field_type| field_type)?;
     Ok(value)
 }
 
@@ -54,18 +64,18 @@ pub(crate) fn fit(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Valu
 /// parsed by the extension's own input function, and the names of objects by [`object_names`].
 pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     let has_inner_names =
-        object_names::occur_in_type(type_oid, session.catalog()) && object_names::alias_type(type_oid).is_none();
+        object_names::type_has_reg_oids(type_oid, session.catalog()) && object_names::reg_type(type_oid).is_none();
     if !has_inner_names && !needs_own_input(type_oid, session) {
         crate::parse::number_syntax::check_input(type_oid, text, session)?;
         let parsed = rupg_func::input(type_oid, text, type_mod, session);
         let value = object_names::input(type_oid, text, parsed, session)?;
-        return crate::parse::input_values::checked(type_oid, text, value);
+        return crate::parse::input_values::validate_parsed(type_oid, text, value);
     }
     let (base_oid, type_mod) = rupg_analyze::types::base_typmod(type_oid, type_mod);
-    if let Some((_, base)) = below(base_oid) {
-        return fit(base_oid, Value::Text((base.input)(text)?), type_mod);
+    if let Some((_, base)) = find_through_domains(base_oid) {
+        return check_typmod(base_oid, Value::Text((base.input)(text)?), type_mod);
     }
-    if let Some(element) = element(base_oid) {
+    if let Some(element) = element_type(base_oid) {
         let texts = rupg_types::array_in(text, b',', true, |item| Ok(item.to_owned()))?;
         return array_of(texts, |item| input(element, &item, type_mod, session));
     }
@@ -82,8 +92,8 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
 /// Returns true if the type is, or contains, an extension-defined type other than a text-like one such as `citext`.
 fn needs_own_input(type_oid: u32, session: &dyn Session) -> bool {
     type_oid >= FIRST_NORMAL_OID
-        && (is_distinct(type_oid)
-            || element(type_oid).is_some_and(|element| needs_own_input(element, session))
+        && (is_non_text_type(type_oid)
+            || element_type(type_oid).is_some_and(|element| needs_own_input(element, session))
             || fields(type_oid, session).any(|field| needs_own_input(field.ty, session)))
 }
 
@@ -94,15 +104,15 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
 
 /// Decodes the binary format of an extension-defined type or its array type. `None` for any other type.
 pub(crate) fn receive(type_oid: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
-    let (_, base) = within(type_oid)?;
+    let (_, base) = find_through_arrays(type_oid)?;
     let one = |bytes: &[u8]| decode_exactly(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
-    let value = match element(type_oid) {
+    let value = match element_type(type_oid) {
         None => one(bytes),
         Some(element) => decode_exactly(bytes, |bytes| {
             array_of(rupg_types::array_recv(bytes, element, |item| Ok(item.rest()))?, one)
         }),
     };
-    Some(value.and_then(|value| fit(type_oid, value, type_mod)))
+    Some(value.and_then(|value| check_typmod(type_oid, value, type_mod)))
 }
 
 /// Decodes one value from `bytes` with `read`. Fails with 22P03 if any bytes are left over.
@@ -117,12 +127,12 @@ fn decode_exactly(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value
 
 /// Replaces each nested value of an extension-defined type with its binary format, which the rupg library then sends
 /// unchanged.
-pub(crate) fn sendable(type_oid: u32, value: &Value) -> Result<Cow<'_, Value>> {
+pub(crate) fn to_binary_values(type_oid: u32, value: &Value) -> Result<Cow<'_, Value>> {
     if type_oid < FIRST_NORMAL_OID && !matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY) {
         return Ok(Cow::Borrowed(value));
     }
     let mut value = value.clone();
-    change_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |field_type| {
+    transform_each(type_oid, &mut value, &|base, text| Ok(Some(Value::Bytea((base.send)(text)?))), |field_type| {
         field_type
     })?;
     Ok(Cow::Owned(value))

@@ -5,7 +5,7 @@ use rupg_catalog::{Catalog, Type};
 use rupg_pgcatalog::builtin;
 use rupg_types::oid;
 
-use super::exactly;
+use super::find_by_oid;
 use crate::oids::PG_CATALOG;
 
 /// The offset from a type's oid to that of its first listed operator.
@@ -97,11 +97,11 @@ pub fn is_member_function(name: &str) -> bool {
         || CASTS.iter().any(|(.., candidate)| *candidate == name)
 }
 
-fn installed(catalog: &Catalog) -> impl Iterator<Item = &Type> {
-    catalog.types().filter(|row| exactly(row.oid).is_some())
+fn installed_types(catalog: &Catalog) -> impl Iterator<Item = &Type> {
+    catalog.types().filter(|row| find_by_oid(row.oid).is_some())
 }
 
-fn function(catalog: &Catalog, name: &str, leading: &[u32]) -> Option<u32> {
+fn find_function(catalog: &Catalog, name: &str, leading: &[u32]) -> Option<u32> {
     catalog
         .functions()
         .find(|function| function.name == name && function.argtypes.starts_with(leading))
@@ -112,7 +112,7 @@ fn function(catalog: &Catalog, name: &str, leading: &[u32]) -> Option<u32> {
 /// functions, so those of `text` stand in.
 pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
     let mut all = Vec::new();
-    for installed_type in installed(catalog) {
+    for installed_type in installed_types(catalog) {
         let count = match installed_type.name.as_str() {
             "lquery" | "ltxtquery" => 0,
             "hstore" => 2,
@@ -146,7 +146,7 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
                 like: like.oid,
                 namespace: installed_type.namespace,
                 operands: [installed_type.oid, *right],
-                function: function(catalog, name, &[installed_type.oid, *right]).unwrap_or(like.code),
+                function: find_function(catalog, name, &[installed_type.oid, *right]).unwrap_or(like.code),
                 partners: [like.commutator, like.negator]
                     .map(|partner_oid| partner(partner_oid).map_or(0, |other| other.0)),
             }
@@ -158,7 +158,7 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
 /// Returns the casts of the extension-defined types in `catalog`. One whose function an extension from release 0.1.0
 /// lacks is listed as a conversion through text.
 pub(crate) fn casts(catalog: &Catalog) -> Vec<TypeCast> {
-    let function_oid = |name: &str| installed(catalog).find(|row| row.name == name).map(|row| row.oid);
+    let function_oid = |name: &str| installed_types(catalog).find(|row| row.name == name).map(|row| row.oid);
     let any = |name: &str| function_oid(name).or_else(|| builtin::type_by_name(PG_CATALOG, name).map(|row| row.oid));
     let cast = |(number, (source, target, context, name)): (u32, (&str, &str, u8, &str))| {
         let (oid, source, target) =

@@ -36,7 +36,7 @@ use rupg_types::{Recv, Value};
 
 use crate::oids::object_of;
 
-pub(crate) use retype::{expression as retype_expression, mark_casts};
+pub(crate) use retype::{mark_casts, retype_expr};
 
 /// A cast between an extension-defined type and the type with this oid. The function is never called with NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
@@ -59,7 +59,7 @@ pub(crate) struct BaseType {
     /// Returns a canonical form that is the same for all equal values. It is stored in the keys of tables and indexes.
     pub canonical: fn(&str) -> Result<String>,
     /// The rules for the type modifier, if the type takes one.
-    pub modifier: Option<Modifier>,
+    pub modifier: Option<TypmodChecks>,
     /// The casts to this type from other types, except from string types.
     pub casts_from: &'static [Cast],
     /// The casts to non-string types. Functions that build JSON use the cast to `json`.
@@ -67,7 +67,7 @@ pub(crate) struct BaseType {
 }
 
 /// The checks for an extension type's modifier, such as the 3 in `vector(3)`. A modifier is a single positive number.
-pub(crate) struct Modifier {
+pub(crate) struct TypmodChecks {
     /// Returns an error if the type modifier is too large.
     pub check: fn(i32) -> Result<()>,
     /// Returns an error if the value does not fit the type modifier, such as a `vector` with other dimensions.
@@ -78,16 +78,16 @@ pub(crate) struct Modifier {
 static INSTALLED: RwLock<BTreeMap<u32, &'static BaseType>> = RwLock::new(BTreeMap::new());
 
 /// Returns the extension-defined type with exactly this oid, without looking through domains.
-pub(crate) fn exactly(oid: u32) -> Option<&'static BaseType> {
+pub(crate) fn find_by_oid(oid: u32) -> Option<&'static BaseType> {
     object_of(oid)?;
     INSTALLED.read().unwrap_or_else(PoisonError::into_inner).get(&oid).copied()
 }
 
 /// If `oid` is an extension-defined type or a domain over one, returns that type's oid and definition.
-pub(crate) fn below(mut oid: u32) -> Option<(u32, &'static BaseType)> {
+pub(crate) fn find_through_domains(mut oid: u32) -> Option<(u32, &'static BaseType)> {
     loop {
         object_of(oid)?;
-        match exactly(oid) {
+        match find_by_oid(oid) {
             Some(found) => return Some((oid, found)),
             None => oid = builtin::type_by_oid(oid).filter(|row| row.kind == b'd')?.base,
         }
@@ -95,74 +95,76 @@ pub(crate) fn below(mut oid: u32) -> Option<(u32, &'static BaseType)> {
 }
 
 /// The element type of an array type, or of a domain over an array type.
-fn element(oid: u32) -> Option<u32> {
+fn element_type(oid: u32) -> Option<u32> {
     Some(rupg_analyze::types::element(rupg_func::base_type(oid))).filter(|element| *element != 0)
 }
 
 /// If `oid` is an extension-defined type, a domain over one, or an array of either, returns that type's oid and
 /// definition.
-pub(crate) fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
+pub(crate) fn find_through_arrays(oid: u32) -> Option<(u32, &'static BaseType)> {
     object_of(oid)?;
-    below(element(oid).unwrap_or(oid))
+    find_through_domains(element_type(oid).unwrap_or(oid))
 }
 
 /// Returns true for an extension-defined type that, unlike `citext`, does not behave like text, and for its arrays.
-fn is_distinct(oid: u32) -> bool {
-    within(oid).is_some_and(|(_, base)| !base.is_text)
+fn is_non_text_type(oid: u32) -> bool {
+    find_through_arrays(oid).is_some_and(|(_, base)| !base.is_text)
 }
 
 /// Returns the extension-defined types that are installed in a catalog.
-pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
-    catalog.types().filter_map(|row| exactly(row.oid))
+pub(crate) fn installed_types(catalog: &Catalog) -> impl Iterator<Item = &'static BaseType> {
+    catalog.types().filter_map(|row| find_by_oid(row.oid))
 }
 
 /// Returns true if the catalog has a case-insensitive text type.
-pub(crate) fn has_text(catalog: &Catalog) -> bool {
-    installed(catalog).any(|base_type| base_type.is_text)
+pub(crate) fn has_citext(catalog: &Catalog) -> bool {
+    installed_types(catalog).any(|base_type| base_type.is_text)
 }
 
 /// Corrects an analysed query in which the rupg library chose the type `text` where PostgreSQL would choose `citext`.
 /// `declared` holds the parameter types given by the client.
 pub(crate) fn retype(query: &mut Query, catalog: &Catalog, declared: Option<&[u32]>) {
-    if has_text(catalog) {
-        retype::query(query, declared);
+    if has_citext(catalog) {
+        retype::retype_query(query, declared);
     }
 }
 
 /// Replaces the casts, comparisons and sorts of extension types with function calls. Must run after `retype`. Fails
 /// with 42846 for a cast that does not exist, and with 0A000 for an unsupported use.
 pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
-    if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
+    if installed_types(catalog).next().is_some() { lower::lower_query(query, catalog) } else { Ok(()) }
 }
 
 /// Rewrites a standalone expression so that it handles extension-defined types correctly, as `retype` and `lower` do
 /// for a query. The expression is a domain's CHECK or a trigger's WHEN condition, so it has no subqueries.
-pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
-    if installed(catalog).next().is_none() {
+pub(crate) fn prepare_expression(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
+    if installed_types(catalog).next().is_none() {
         return Ok(());
     }
-    retype::expression(expr);
-    lower::expression(expr, catalog)
+    retype::retype_expr(expr);
+    lower::lower_expression(expr, catalog)
 }
 
 /// If `expr` is a call that computes the sort key of a value of an extension-defined type, returns that value's
 /// expression.
-pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
+pub(crate) fn sort_key_operand(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
-        rupg_analyze::ExprKind::Func(call) if call.oid == runtime::Function::Key.oid() => call.args.first(),
+        rupg_analyze::ExprKind::Func(call) if call.oid == runtime::HelperFunction::Key.oid() => call.args.first(),
         _ => None,
     }
 }
 
 /// Returns true for the functions that implement GREATEST and LEAST for extension-defined types.
-pub(crate) fn is_extreme(function: u32) -> bool {
-    [runtime::Function::Greatest, runtime::Function::Least].iter().any(|candidate| candidate.oid() == function)
+pub(crate) fn is_greatest_or_least(function: u32) -> bool {
+    [runtime::HelperFunction::Greatest, runtime::HelperFunction::Least]
+        .iter()
+        .any(|candidate| candidate.oid() == function)
 }
 
 /// If `expr` is a lowered cast from or to an extension-defined type, returns the value that it converts.
 pub(crate) fn cast_operand(expr: &Expr) -> Option<&Expr> {
     let rupg_analyze::ExprKind::Func(call) = &expr.kind else { return None };
-    let operand = call.args.first().filter(|_| call.oid == runtime::Function::Cast.oid())?;
+    let operand = call.args.first().filter(|_| call.oid == runtime::HelperFunction::Cast.oid())?;
     // A type modifier is applied in a second cast.
     cast_operand(operand).filter(|_| operand.ty == expr.ty).or(Some(operand))
 }
@@ -179,11 +181,11 @@ fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
 }
 
 /// Calls `change` for each operation of a tree of set operations.
-fn each_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
+fn each_set_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
     change(op);
     for part in [&mut op.left, &mut op.right] {
         if let SetTree::Op(op) = part {
-            each_operation(op, change);
+            each_set_operation(op, change);
         }
     }
 }
@@ -200,7 +202,7 @@ fn operator_name(function: u32) -> &'static str {
 
 /// If `function` implements a built-in comparison or pattern-matching operator, returns that operator's name. Extension
 /// types such as `citext` have their own versions of exactly these operators.
-pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
+pub(crate) fn comparison_operator_name(function: u32) -> Option<&'static str> {
     Some(operator_name(function))
         .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))
 }

@@ -10,7 +10,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
-    exactly, installed,
+    find_by_oid, installed_types,
     members::{self, TypeOperator},
 };
 use crate::oids::object_of;
@@ -18,15 +18,17 @@ use crate::oids::object_of;
 /// Corrects `parsed`, the rupg library's result for the input `text` of the type `type_oid`: `regoperator` or
 /// `regoper`.
 pub(crate) fn input(type_oid: u32, text: &str, parsed: Result<Value>, session: &dyn Session) -> Result<Value> {
-    let Some(catalog) = session.catalog().filter(|catalog| installed(catalog).next().is_some()) else { return parsed };
+    let Some(catalog) = session.catalog().filter(|catalog| installed_types(catalog).next().is_some()) else {
+        return parsed;
+    };
     let is_final = match &parsed {
         Ok(found) => found.as_oid().is_some_and(|found| catalog.operator(found).is_some()),
         Err(error) => error.state() != SqlState::UNDEFINED_FUNCTION,
     };
-    let (name, operands) = match signature(text, session) {
+    let (name, operands) = match parse_signature(text, session) {
         _ if is_final => return parsed,
         _ if type_oid == oid::REGOPER => (text, None),
-        Some((name, operands)) if operands.iter().any(|operand_type| exactly(*operand_type).is_some()) => {
+        Some((name, operands)) if operands.iter().any(|operand_type| find_by_oid(*operand_type).is_some()) => {
             (name, Some(operands))
         }
         _ => return parsed,
@@ -83,7 +85,7 @@ fn member_name<'a>(operator: &TypeOperator, catalog: &'a Catalog) -> (&'a str, &
 }
 
 /// Splits `name(left, right)` into the name and the oids of the two types.
-fn signature<'a>(text: &'a str, session: &dyn Session) -> Option<(&'a str, [u32; 2])> {
+fn parse_signature<'a>(text: &'a str, session: &dyn Session) -> Option<(&'a str, [u32; 2])> {
     let (name, list) = text.trim_end().strip_suffix(')')?.split_once('(')?;
     let type_oid = |name: &str| rupg_func::input(oid::REGTYPE, name.trim(), -1, session).ok()?.as_oid();
     // A type's name may contain a comma too, as `numeric(4,2)` does.

@@ -14,10 +14,11 @@ use rupg_sql::nodes::{Node, TypeCast, TypeName};
 use rupg_types::oid::{ANY, TEXT, TEXT_ARRAY, UNKNOWN, VARCHAR};
 
 use super::{
-    COMPARISONS, LIKES, MATCHES, each_child, each_operation, element, exactly, operator_name, replace, within,
+    COMPARISONS, LIKES, MATCHES, each_child, each_set_operation, element_type, find_by_oid, find_through_arrays,
+    operator_name, replace,
 };
 use crate::parse::{
-    in_lists::children,
+    in_lists::push_children,
     walk::{clauses_mut, visit_mut},
 };
 
@@ -29,7 +30,7 @@ const MARKED: i32 = -2;
 /// a cast decides whether a `citext` comparison ignores case.
 pub(crate) fn mark_casts(node: &mut Node) {
     let mut inner = Vec::new();
-    children(node, &mut inner);
+    push_children(node, &mut inner);
     inner.into_iter().for_each(mark_casts);
     let Node::TypeCast(cast) = node else { return };
     let Some(text) = cast.typeName.as_deref().filter(|name| name.arrayBounds.is_empty()).cloned() else { return };
@@ -44,15 +45,15 @@ pub(crate) fn mark_casts(node: &mut Node) {
 /// Corrects the expressions of a query that the analyser typed as `text` but PostgreSQL would type as `citext`.
 ///
 /// `declared` holds the parameter types given by the client. If it is `None`, all parameters count as explicitly typed.
-pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
-    RetypePass { declared, ..RetypePass::default() }.query(query);
+pub(super) fn retype_query(query: &mut Query, declared: Option<&[u32]>) {
+    RetypePass { parameter_types: declared, ..RetypePass::default() }.visit_query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
 }
 
 /// Corrects the parts of a standalone expression that the analyser typed as `text` but PostgreSQL would type as
 /// `citext`.
-pub(crate) fn expression(expr: &mut Expr) {
-    RetypePass::default().expr(expr);
+pub(crate) fn retype_expr(expr: &mut Expr) {
+    RetypePass::default().visit_expr(expr);
     remove_marks(expr);
 }
 
@@ -70,31 +71,33 @@ fn remove_marks(expr: &mut Expr) {
 }
 
 /// Returns the oid of `citext` if `type_oid` is that type, an array of it, or a domain over either.
-fn text_type(type_oid: u32) -> Option<u32> {
-    within(type_oid).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
+fn citext_oid(type_oid: u32) -> Option<u32> {
+    find_through_arrays(type_oid).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
 }
 
-fn is_plain(type_oid: u32) -> bool {
+fn is_text_or_text_array(type_oid: u32) -> bool {
     matches!(type_oid, TEXT | TEXT_ARRAY)
 }
 
 /// Returns `citext[]` if `like` is an array type, and otherwise `citext`.
-fn shaped(like: u32, citext: u32) -> u32 {
-    if element(like).is_some() { types::array_of(citext) } else { citext }
+fn citext_or_array_type(like: u32, citext: u32) -> u32 {
+    if element_type(like).is_some() { types::array_of(citext) } else { citext }
 }
 
 /// If `expr` is an implicit cast from `citext` to `text`, returns its operand.
-fn hidden(expr: &Expr) -> Option<&Expr> {
+fn implicit_cast_operand(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
-        ExprKind::Relabel(inner, CastForm::Implicit) if is_plain(expr.ty) => text_type(inner.ty).map(|_| &**inner),
+        ExprKind::Relabel(inner, CastForm::Implicit) if is_text_or_text_array(expr.ty) => {
+            citext_oid(inner.ty).map(|_| &**inner)
+        }
         _ => None,
     }
 }
 
 /// Converts a `text` or `text[]` expression to `citext` or `citext[]`.
-pub(super) fn convert(expr: &mut Expr, citext: u32) {
-    let to = shaped(expr.ty, citext);
-    if let Some(inner) = hidden(expr) {
+pub(super) fn convert_to_citext(expr: &mut Expr, citext: u32) {
+    let to = citext_or_array_type(expr.ty, citext);
+    if let Some(inner) = implicit_cast_operand(expr) {
         *expr = inner.clone();
     }
     match expr.kind {
@@ -106,11 +109,11 @@ pub(super) fn convert(expr: &mut Expr, citext: u32) {
 
 /// Changes the type of a `text` expression to `citext`. The parent expression still expects `text`, so a provisional
 /// cast to `text` is added. The parent removes that cast later if it can accept `citext`.
-fn mark(expr: &mut Expr, citext: u32) {
+fn mark_as_citext(expr: &mut Expr, citext: u32) {
     let (ty, location) = (expr.ty, expr.location);
-    if is_plain(ty) {
+    if is_text_or_text_array(ty) {
         replace(expr, |inner| {
-            let inner = Box::new(Expr { ty: shaped(ty, citext), ..inner });
+            let inner = Box::new(Expr { ty: citext_or_array_type(ty, citext), ..inner });
             Expr { kind: ExprKind::Relabel(inner, CastForm::Implicit), ty, typmod: MARKED, location }
         });
     }
@@ -118,76 +121,80 @@ fn mark(expr: &mut Expr, citext: u32) {
 
 /// If `expr` is a provisional cast from `citext` to `text` that `mark` has added, removes the cast and returns the oid
 /// of `citext`.
-fn unmark(expr: &mut Expr) -> Option<u32> {
-    *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
-    text_type(expr.ty)
+fn remove_provisional_cast(expr: &mut Expr) -> Option<u32> {
+    *expr = implicit_cast_operand(expr).filter(|_| expr.typmod == MARKED)?.clone();
+    citext_oid(expr.ty)
 }
 
-fn unmark_all(exprs: &mut [Expr]) {
+fn remove_provisional_casts(exprs: &mut [Expr]) {
     for expr in exprs {
-        unmark(expr);
+        remove_provisional_cast(expr);
     }
 }
 
 #[derive(Default)]
 struct RetypePass<'a> {
-    declared: Option<&'a [u32]>,
+    parameter_types: Option<&'a [u32]>,
     /// The column types in scope, indexed by query level (innermost last), relation and column.
     levels: Vec<Vec<Vec<u32>>>,
     /// The column types of the subquery in `x IN (SELECT …)`, ANY or ALL. Set while the comparison with `x` is being
     /// visited.
-    tested: Vec<u32>,
+    sublink_types: Vec<u32>,
     /// The oid of `citext` while visiting a `CASE x WHEN …` whose `x` has been changed from `text` to `citext`.
-    operand: Option<u32>,
+    case_operand_type: Option<u32>,
 }
 
 impl RetypePass<'_> {
-    fn query(&mut self, query: &mut Query) {
+    fn visit_query(&mut self, query: &mut Query) {
         self.levels.push(Vec::new());
         for relation in &mut query.relations {
             let mut member_targets = Vec::new();
             if let Some(inner) = &mut relation.subquery {
-                self.query(inner);
-                member_targets = inner.targets.iter().map(|target| text_type(target.expr.ty)).collect();
+                self.visit_query(inner);
+                member_targets = inner.targets.iter().map(|target| citext_oid(target.expr.ty)).collect();
             } else if let Some(rows) = &mut relation.values {
-                rows.iter_mut().flatten().for_each(|value| self.expr(value));
+                rows.iter_mut().flatten().for_each(|value| self.visit_expr(value));
                 let column = |at| self.unify(rows.iter_mut().filter_map(|row| row.get_mut(at)).collect());
                 member_targets = (0..relation.columns.len()).map(column).collect();
             } else if let Some(function) = &mut relation.function {
                 for (call, width) in &mut function.calls {
-                    self.expr(call);
-                    member_targets.extend(std::iter::repeat_n(unmark(call), *width));
+                    self.visit_expr(call);
+                    member_targets.extend(std::iter::repeat_n(remove_provisional_cast(call), *width));
                 }
             }
             for (column, citext) in
-                relation.columns.iter_mut().zip(member_targets).filter(|(column, _)| is_plain(column.ty))
+                relation.columns.iter_mut().zip(member_targets).filter(|(column, _)| is_text_or_text_array(column.ty))
             {
-                column.ty = citext.map_or(column.ty, |citext| shaped(column.ty, citext));
+                column.ty = citext.map_or(column.ty, |citext| citext_or_array_type(column.ty, citext));
             }
             if let Some(level) = self.levels.last_mut() {
                 level.push(relation.columns.iter().map(|column| column.ty).collect());
             }
         }
-        self.set_operation(query);
+        self.retype_set_operation(query);
         let relations = std::mem::take(&mut query.relations);
-        query.exprs_mut().into_iter().for_each(|expr| self.expr(expr));
+        query.exprs_mut().into_iter().for_each(|expr| self.visit_expr(expr));
         query.relations = relations;
-        query.ctes.iter_mut().for_each(|cte| self.query(&mut cte.query));
+        query.ctes.iter_mut().for_each(|cte| self.visit_query(&mut cte.query));
         self.levels.pop();
         if query.write.is_none() {
             for target in &mut query.targets {
-                unmark(&mut target.expr);
+                remove_provisional_cast(&mut target.expr);
             }
         }
-        query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.query(part));
+        query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.visit_query(part));
     }
 
     /// Changes the output columns of a UNION, INTERSECT or EXCEPT from `text` to `citext` where PostgreSQL would. That
     /// is where some branch yields `citext`, and no branch yields an explicitly typed `text`.
-    fn set_operation(&mut self, query: &mut Query) {
+    fn retype_set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
-        for (at, (plain, _)) in
-            op.columns.clone().into_iter().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type))
+        for (at, (plain, _)) in op
+            .columns
+            .clone()
+            .into_iter()
+            .enumerate()
+            .filter(|(_, (column_type, _))| is_text_or_text_array(*column_type))
         {
             let members = query.relations.iter_mut().filter_map(|relation| relation.subquery.as_mut());
             let targets = members.filter_map(|member| member.targets.get_mut(at));
@@ -195,15 +202,15 @@ impl RetypePass<'_> {
             for expr in exprs.iter_mut().filter(|expr| expr.ty != plain) {
                 replace(expr, |inner| Expr::new(ExprKind::Relabel(Box::new(inner), CastForm::Implicit), plain));
             }
-            let to = self.unify(exprs).map_or(plain, |citext| shaped(plain, citext));
+            let to = self.unify(exprs).map_or(plain, |citext| citext_or_array_type(plain, citext));
             if to != plain {
-                each_operation(op, &mut |op| op.columns[at].0 = to);
+                each_set_operation(op, &mut |op| op.columns[at].0 = to);
             }
             query.relations.iter_mut().filter_map(|member| member.columns.get_mut(at)).for_each(|one| one.ty = to);
             let level = self.levels.last_mut().into_iter().flatten();
             level.filter_map(|columns| columns.get_mut(at)).for_each(|one| *one = to);
         }
-        each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
+        each_set_operation(op, &mut |op| self.retype_nested_set_op(op, &query.relations));
     }
 
     /// Changes a column of a nested UNION, INTERSECT or EXCEPT to `citext` if all its branches yield `citext` or
@@ -211,18 +218,18 @@ impl RetypePass<'_> {
     ///
     /// FlareDB does not support a `citext` set operation inside a `text` one. Recording the inner type lets the module
     /// `lower` detect and reject that case.
-    fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
+    fn retype_nested_set_op(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
         for part in [&op.left, &op.right] {
             part.each_leaf(&mut |at| members.extend(&relations[at].subquery));
         }
         for (at, (column_type, _)) in
-            op.columns.iter_mut().enumerate().filter(|(_, (column_type, _))| is_plain(*column_type))
+            op.columns.iter_mut().enumerate().filter(|(_, (column_type, _))| is_text_or_text_array(*column_type))
         {
             let member_targets = members.iter().filter_map(|member| member.targets.get(at));
             let typed = member_targets.map(|target| target.expr.strip_implicit()).filter(|expr| !self.is_untyped(expr));
-            if let Some([citext, ..]) = typed.map(|expr| text_type(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
-                *column_type = shaped(*column_type, *citext);
+            if let Some([citext, ..]) = typed.map(|expr| citext_oid(expr.ty)).collect::<Option<Vec<_>>>().as_deref() {
+                *column_type = citext_or_array_type(*column_type, *citext);
             }
         }
     }
@@ -233,9 +240,10 @@ impl RetypePass<'_> {
             types.get(number - 1).is_none_or(|type_oid| matches!(*type_oid, 0 | UNKNOWN))
         };
         match expr.kind {
-            ExprKind::Const(_) => is_plain(expr.ty),
+            ExprKind::Const(_) => is_text_or_text_array(expr.ty),
             ExprKind::Param(number) => {
-                is_plain(expr.ty) && self.declared.is_some_and(|declared_types| is_open(number, declared_types))
+                is_text_or_text_array(expr.ty)
+                    && self.parameter_types.is_some_and(|declared_types| is_open(number, declared_types))
             }
             _ => false,
         }
@@ -244,9 +252,9 @@ impl RetypePass<'_> {
     /// Converts `exprs` to `citext` if at least one is `citext` and the others are `citext` or untyped literals or
     /// parameters. Returns the oid of `citext` in that case.
     fn unify(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
-        let citext = text_type(exprs.iter().find_map(|expr| hidden(expr))?.ty)?;
-        exprs.iter().all(|expr| hidden(expr).is_some() || self.is_untyped(expr)).then_some(())?;
-        exprs.into_iter().for_each(|expr| convert(expr, citext));
+        let citext = citext_oid(exprs.iter().find_map(|expr| implicit_cast_operand(expr))?.ty)?;
+        exprs.iter().all(|expr| implicit_cast_operand(expr).is_some() || self.is_untyped(expr)).then_some(())?;
+        exprs.into_iter().for_each(|expr| convert_to_citext(expr, citext));
         Some(citext)
     }
 
@@ -254,55 +262,58 @@ impl RetypePass<'_> {
     /// mistake. That happens only if an operand is a domain over `citext`, or has itself just been corrected to
     /// `citext`.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
-        let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
-        exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
+        let is_domain = |inner: &Expr| find_by_oid(element_type(inner.ty).unwrap_or(inner.ty)).is_none();
+        exprs
+            .iter()
+            .any(|expr| expr.typmod == MARKED || implicit_cast_operand(expr).is_some_and(is_domain))
+            .then_some(())?;
         self.unify(exprs)
     }
 
-    fn expr(&mut self, expr: &mut Expr) {
+    fn visit_expr(&mut self, expr: &mut Expr) {
         let citext = match &mut expr.kind {
             ExprKind::SubLink(link) => {
-                self.query(&mut link.query);
+                self.visit_query(&mut link.query);
                 let columns: Vec<u32> = link.query.targets.iter().map(|target| target.expr.ty).collect();
-                let outer = std::mem::replace(&mut self.tested, columns);
-                link.test.iter_mut().for_each(|test| self.expr(test));
-                let first = std::mem::replace(&mut self.tested, outer).first().copied();
-                first.filter(|_| matches!(link.kind, SubLinkKind::Expr | SubLinkKind::Array)).and_then(text_type)
+                let outer = std::mem::replace(&mut self.sublink_types, columns);
+                link.test.iter_mut().for_each(|test| self.visit_expr(test));
+                let first = std::mem::replace(&mut self.sublink_types, outer).first().copied();
+                first.filter(|_| matches!(link.kind, SubLinkKind::Expr | SubLinkKind::Array)).and_then(citext_oid)
             }
-            ExprKind::Case(case) => self.case(case),
+            ExprKind::Case(case) => self.retype_case(case),
             _ => {
-                each_child(expr, &mut |child| self.expr(child));
-                self.node(expr)
+                each_child(expr, &mut |child| self.visit_expr(child));
+                self.retype_node(expr)
             }
         };
-        citext.into_iter().for_each(|citext| mark(expr, citext));
+        citext.into_iter().for_each(|citext| mark_as_citext(expr, citext));
     }
 
-    fn case(&mut self, case: &mut Case) -> Option<u32> {
-        let outer = self.operand;
+    fn retype_case(&mut self, case: &mut Case) -> Option<u32> {
+        let outer = self.case_operand_type;
         if let Some(operand) = &mut case.arg {
-            self.expr(operand);
-            self.operand = unmark(operand);
+            self.visit_expr(operand);
+            self.case_operand_type = remove_provisional_cast(operand);
         }
-        case.whens.iter_mut().for_each(|(when, _)| self.expr(when));
-        self.operand = outer;
+        case.whens.iter_mut().for_each(|(when, _)| self.visit_expr(when));
+        self.case_operand_type = outer;
         let mut results: Vec<&mut Expr> = case.whens.iter_mut().map(|(_, then)| then).collect();
         results.push(&mut case.default);
-        results.iter_mut().for_each(|result| self.expr(result));
+        results.iter_mut().for_each(|result| self.visit_expr(result));
         self.unify(results)
     }
 
     /// Changes the type of one expression node from `text` to `citext` if PostgreSQL would choose `citext`. The node's
     /// children must already be corrected. Returns the oid of `citext` if the node's result has that type.
-    fn node(&self, expr: &mut Expr) -> Option<u32> {
+    fn retype_node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
                 let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
-                text_type(*columns.get(usize::try_from(var.attnum - 1).ok()?)?)
+                citext_oid(*columns.get(usize::try_from(var.attnum - 1).ok()?)?)
             }
-            ExprKind::SubColumn(at) => text_type(*self.tested.get(*at)?),
-            ExprKind::CaseTest => self.operand,
-            ExprKind::CoerceToDomain(inner, form) if exactly(expr.ty).is_some() => {
+            ExprKind::SubColumn(at) => citext_oid(*self.sublink_types.get(*at)?),
+            ExprKind::CaseTest => self.case_operand_type,
+            ExprKind::CoerceToDomain(inner, form) if find_by_oid(expr.ty).is_some() => {
                 expr.location = expr.location.or(inner.location);
                 expr.kind = match &inner.kind {
                     ExprKind::Const(_) => inner.kind.clone(),
@@ -317,21 +328,25 @@ impl RetypePass<'_> {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }
             ExprKind::Row(fields, _) if expr.ty == rupg_types::oid::RECORD => {
-                unmark_all(fields);
+                remove_provisional_casts(fields);
                 None
             }
-            ExprKind::Subscript(subscript) if subscript.assign.is_none() => unmark(&mut subscript.container),
-            ExprKind::PlaceHolder(holder) => unmark(&mut holder.expr),
+            ExprKind::Subscript(subscript) if subscript.assign.is_none() => {
+                remove_provisional_cast(&mut subscript.container)
+            }
+            ExprKind::PlaceHolder(holder) => remove_provisional_cast(&mut holder.expr),
             ExprKind::NullIf { args, .. } | ExprKind::Distinct { args, .. } => {
                 self.unify_operands(args.iter_mut().collect())
             }
-            ExprKind::ScalarArrayOp { func, args, .. } => self.list(args).or_else(|| self.call(func, args)),
-            ExprKind::Func(call) => self.call(&mut call.oid, &mut call.args),
-            ExprKind::Window(call) => self.call(&mut call.oid, &mut call.args),
+            ExprKind::ScalarArrayOp { func, args, .. } => {
+                self.retype_in_list(args).or_else(|| self.retype_call(func, args))
+            }
+            ExprKind::Func(call) => self.retype_call(&mut call.oid, &mut call.args),
+            ExprKind::Window(call) => self.retype_call(&mut call.oid, &mut call.args),
             ExprKind::Agg(call) => {
                 let (arguments, sorted) = call.args.split_at_mut_checked(call.nargs)?;
-                unmark_all(sorted);
-                self.call(&mut call.oid, arguments)
+                remove_provisional_casts(sorted);
+                self.retype_call(&mut call.oid, arguments)
             }
             _ => None,
         }
@@ -339,7 +354,7 @@ impl RetypePass<'_> {
 
     /// Converts the operands of `x IN (…)` from `text` to `citext` if PostgreSQL would compare them as `citext`.
     /// Returns the oid of `citext` in that case.
-    fn list(&self, args: &mut [Expr]) -> Option<u32> {
+    fn retype_in_list(&self, args: &mut [Expr]) -> Option<u32> {
         let [left, list @ Expr { location: None, .. }] = args else { return None };
         match &mut list.kind {
             ExprKind::Array { element, elements, .. } => {
@@ -352,8 +367,8 @@ impl RetypePass<'_> {
         }
     }
 
-    fn call(&self, function: &mut u32, args: &mut [Expr]) -> Option<u32> {
-        let citext = text_type(args.iter().find_map(hidden)?.ty)?;
+    fn retype_call(&self, function: &mut u32, args: &mut [Expr]) -> Option<u32> {
+        let citext = citext_oid(args.iter().find_map(implicit_cast_operand)?.ty)?;
         let (row, operator) = (builtin::proc_by_oid(*function)?, operator_name(*function));
         if COMPARISONS.contains(&operator) {
             return self.unify_operands(args.iter_mut().collect());
@@ -362,15 +377,15 @@ impl RetypePass<'_> {
             self.unify(args.iter_mut().collect());
             return self.unify(args.iter_mut().take(1).collect());
         }
-        if let Some(overload) = self.overload(row, args, citext) {
+        if let Some(overload) = self.citext_overload(row, args, citext) {
             *function = overload.oid;
             let citext_arguments =
                 args.iter_mut().zip(overload.argtypes).filter(|(_, declared_type)| **declared_type == citext);
-            citext_arguments.for_each(|(argument, _)| convert(argument, citext));
-            return text_type(overload.rettype);
+            citext_arguments.for_each(|(argument, _)| convert_to_citext(argument, citext));
+            return citext_oid(overload.rettype);
         }
         if row.argtypes.iter().all(|type_oid| *type_oid == ANY) {
-            unmark_all(args);
+            remove_provisional_casts(args);
         }
         // Skip the direct arguments of an ordered-set aggregate, which are declared first and are not in `args`.
         let declared =
@@ -380,14 +395,16 @@ impl RetypePass<'_> {
     }
 
     /// Returns the overload of the function `chosen` that takes `citext` instead of `text`, if there is one.
-    fn overload(&self, chosen: &ProcRow, args: &[Expr], citext: u32) -> Option<&'static ProcRow> {
+    fn citext_overload(&self, chosen: &ProcRow, args: &[Expr], citext: u32) -> Option<&'static ProcRow> {
         builtin::procs_named(chosen.name).find(|other| {
             let mut pairs = args.iter().zip(other.argtypes);
             (other.kind, other.retset, other.argtypes.len()) == (chosen.kind, chosen.retset, args.len())
                 && types::base(other.rettype) == chosen.rettype
-                && pairs.clone().any(|(argument, declared_type)| *declared_type == citext && hidden(argument).is_some())
+                && pairs.clone().any(|(argument, declared_type)| {
+                    *declared_type == citext && implicit_cast_operand(argument).is_some()
+                })
                 && pairs.all(|(argument, declared_type)| {
-                    let is_open = hidden(argument).is_some() || self.is_untyped(argument);
+                    let is_open = implicit_cast_operand(argument).is_some() || self.is_untyped(argument);
                     argument.ty == *declared_type || (*declared_type == citext && argument.ty == TEXT && is_open)
                 })
         })

@@ -9,9 +9,9 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Array, Value, oid};
 
-use super::{BaseType, Cast, below, element, forms, within};
+use super::{BaseType, Cast, element_type, find_through_arrays, find_through_domains, forms};
 use crate::{
-    extensions::{Body, number, text},
+    extensions::{NativeFunction, int_argument, text_argument},
     oids,
     oids::MAX_OBJECTS,
     parse::parsed::not_yet,
@@ -20,7 +20,7 @@ use crate::{
 /// The helper functions that implement operations on extension-defined types. The variants are in the order of
 /// [`FUNCTIONS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Function {
+pub(super) enum HelperFunction {
     /// Converts a value of an extension type to its sort key, also inside arrays and rows.
     Key,
     /// A cast from or to an extension's type. The second argument is the type modifier.
@@ -42,35 +42,37 @@ pub(super) enum Function {
 
 /// The symbol (`pg_proc.prosrc`) and implementation of each helper function for extension types. An extension's script
 /// may declare SQL functions with these symbols too.
-pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 18] = [
-    ("sort_key", |call, arguments| key(call, arguments, 0)),
+pub(in crate::extensions) const FUNCTIONS: [(&str, NativeFunction); 18] = [
+    ("sort_key", |call, arguments| argument_sort_key(call, arguments, 0)),
     ("type_cast", cast),
-    ("type_json", json),
-    ("fold_wide", fold_wide),
+    ("type_json", to_json),
+    ("fold_wide", fold_non_ascii),
     ("type_nullif", null_if),
-    ("type_greatest", |call, arguments| extreme(call, arguments, Ordering::Greater)),
-    ("type_least", |call, arguments| extreme(call, arguments, Ordering::Less)),
+    ("type_greatest", |call, arguments| greatest_or_least(call, arguments, Ordering::Greater)),
+    ("type_least", |call, arguments| greatest_or_least(call, arguments, Ordering::Less)),
     ("type_replace", replace_elements),
-    ("type_in", |call, arguments| forms::input(call.ret, text(arguments, 0), -1, call.session)),
-    ("type_out", |_, arguments| Ok(Value::text(text(arguments, 0)))),
-    ("type_send", |call, arguments| Ok(forms::sendable(type_at(call, 0), &value_at(arguments, 0))?.into_owned())),
-    ("type_cmp", |call, arguments| Ok(Value::Int4(order(call, arguments, 0, 1)? as i32))),
-    ("type_eq", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_eq()))),
-    ("type_ne", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_ne()))),
-    ("type_lt", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_lt()))),
-    ("type_le", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_le()))),
-    ("type_gt", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_gt()))),
-    ("type_ge", |call, arguments| Ok(Value::Bool(order(call, arguments, 0, 1)?.is_ge()))),
+    ("type_in", |call, arguments| forms::input(call.ret, text_argument(arguments, 0), -1, call.session)),
+    ("type_out", |_, arguments| Ok(Value::text(text_argument(arguments, 0)))),
+    ("type_send", |call, arguments| {
+        Ok(forms::to_binary_values(argument_type(call, 0), &value_at(arguments, 0))?.into_owned())
+    }),
+    ("type_cmp", |call, arguments| Ok(Value::Int4(compare_arguments(call, arguments, 0, 1)? as i32))),
+    ("type_eq", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_eq()))),
+    ("type_ne", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_ne()))),
+    ("type_lt", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_lt()))),
+    ("type_le", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_le()))),
+    ("type_gt", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_gt()))),
+    ("type_ge", |call, arguments| Ok(Value::Bool(compare_arguments(call, arguments, 0, 1)?.is_ge()))),
 ];
 
-impl Function {
+impl HelperFunction {
     /// Returns the helper function's `pg_proc` oid, which comes from a reserved range that no real object uses.
     pub(super) fn oid(self) -> u32 {
-        oids::of_object(MAX_OBJECTS - 2).start + self as u32
+        oids::object_oid_range(MAX_OBJECTS - 2).start + self as u32
     }
 
     /// Builds a call of this function with the result type `result_type`.
-    pub(super) fn call(self, args: Vec<Expr>, result_type: u32) -> Expr {
+    pub(super) fn make_call(self, args: Vec<Expr>, result_type: u32) -> Expr {
         let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
         Expr::new(ExprKind::Func(call), result_type)
     }
@@ -81,14 +83,14 @@ pub(super) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let Some(like) = builtin::procs_named("hashtext").next() else { return };
-        for (oid, (name, _)) in (Function::Key.oid()..=Function::Replace.oid()).zip(FUNCTIONS) {
-            let (lang, strict) = (oids::PLPGSQL, oid < Function::NullIf.oid());
+        for (oid, (name, _)) in (HelperFunction::Key.oid()..=HelperFunction::Replace.oid()).zip(FUNCTIONS) {
+            let (lang, strict) = (oids::PLPGSQL, oid < HelperFunction::NullIf.oid());
             builtin::add_system_proc(ProcRow { oid, name, src: name, namespace: 0, lang, strict, ..*like });
         }
     });
 }
 
-fn type_at(call: &Call<'_>, at: usize) -> u32 {
+fn argument_type(call: &Call<'_>, at: usize) -> u32 {
     call.args.get(at).copied().unwrap_or_default()
 }
 
@@ -99,47 +101,55 @@ fn value_at(arguments: &[Value], at: usize) -> Value {
 /// Returns the type by which values of the type `type_oid` are sorted: `text` for an extension-defined type, `text[]`
 /// for an array of one, and otherwise `type_oid` itself.
 pub(super) fn key_type(type_oid: u32) -> u32 {
-    within(type_oid).map_or(type_oid, |_| if element(type_oid).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
+    find_through_arrays(type_oid)
+        .map_or(type_oid, |_| if element_type(type_oid).is_some() { oid::TEXT_ARRAY } else { oid::TEXT })
 }
 
-fn key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
+fn argument_sort_key(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<Value> {
     let mut value = value_at(arguments, at);
     let sort_key = |base: &BaseType, text: &str| Ok(Some(Value::Text((base.sort_key)(text)?)));
-    forms::change_each(type_at(call, at), &mut value, &sort_key, key_type)?;
+    forms::transform_each(argument_type(call, at), &mut value, &sort_key, key_type)?;
     Ok(value)
 }
 
 /// Compares two non-NULL arguments, given by their positions, by their sort keys.
-fn order(call: &Call<'_>, arguments: &[Value], left: usize, right: usize) -> Result<Ordering> {
-    let left_type = key_type(type_at(call, left));
-    rupg_func::compare(left_type, &key(call, arguments, left)?, left_type, &key(call, arguments, right)?)
+fn compare_arguments(call: &Call<'_>, arguments: &[Value], left: usize, right: usize) -> Result<Ordering> {
+    let left_type = key_type(argument_type(call, left));
+    rupg_func::compare(
+        left_type,
+        &argument_sort_key(call, arguments, left)?,
+        left_type,
+        &argument_sort_key(call, arguments, right)?,
+    )
 }
 
 /// Returns the cast from the type `from` to the type `to`, if either is an extension type that defines this cast.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
     let among =
         |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == rupg_func::base_type(other));
-    below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
+    find_through_domains(to)
+        .and_then(|(_, base)| among(base.casts_from, from))
+        .or_else(|| among(find_through_domains(from)?.1.casts_to, to))
 }
 
 fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (from, value, type_mod) = (type_at(call, 0), value_at(arguments, 0), number(arguments, 1));
+    let (from, value, type_mod) = (argument_type(call, 0), value_at(arguments, 0), int_argument(arguments, 1));
     match (declared_cast(from, call.ret), &value) {
-        (Some((_, cast)), _) => forms::fit(call.ret, cast(&value)?, type_mod),
+        (Some((_, cast)), _) => forms::check_typmod(call.ret, cast(&value)?, type_mod),
         (None, Value::Text(text)) if from != call.ret => forms::input(call.ret, text, type_mod, call.session),
-        (None, _) => forms::fit(call.ret, value, type_mod),
+        (None, _) => forms::check_typmod(call.ret, value, type_mod),
     }
 }
 
-/// Returns the type that a value of type `type_oid` has after [`Function::Json`]. An extension type with a cast to
+/// Returns the type that a value of type `type_oid` has after [`HelperFunction::Json`]. An extension type with a cast to
 /// `json` becomes `json`, and an array of it `json[]`. Other types are unchanged.
 pub(super) fn json_type(type_oid: u32) -> u32 {
-    let cast = within(type_oid).and_then(|(base, _)| declared_cast(base, oid::JSON));
-    cast.map_or(type_oid, |_| if element(type_oid).is_some() { oid::JSON_ARRAY } else { oid::JSON })
+    let cast = find_through_arrays(type_oid).and_then(|(base, _)| declared_cast(base, oid::JSON));
+    cast.map_or(type_oid, |_| if element_type(type_oid).is_some() { oid::JSON_ARRAY } else { oid::JSON })
 }
 
-fn json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    with_json_casts(type_at(call, 0), value_at(arguments, 0)).map(|(_, value)| value)
+fn to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    with_json_casts(argument_type(call, 0), value_at(arguments, 0)).map(|(_, value)| value)
 }
 
 /// Applies the casts of extensions' types to `json` within a value of the type `type_oid`. Returns the new type and
@@ -148,11 +158,11 @@ pub(crate) fn with_json_casts(type_oid: u32, mut value: Value) -> Result<(u32, V
     let cast = |base: &BaseType, text: &str| {
         base.casts_to.iter().find(|(to, _)| *to == oid::JSON).map(|(_, cast)| cast(&Value::text(text))).transpose()
     };
-    forms::change_each(type_oid, &mut value, &cast, json_type)?;
+    forms::transform_each(type_oid, &mut value, &cast, json_type)?;
     Ok((json_type(type_oid), value))
 }
 
-fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn fold_non_ascii(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut value = value_at(arguments, 0);
     let fold = |base: &BaseType, text: &str| {
         let lower = (base.sort_key)(text)?;
@@ -162,20 +172,20 @@ fn fold_wide(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             .map(|(character, lower)| if character.is_ascii() { character } else { lower });
         Ok(Some(Value::Text(letters.collect())))
     };
-    forms::change_each(type_at(call, 0), &mut value, &fold, key_type)?;
+    forms::transform_each(argument_type(call, 0), &mut value, &fold, key_type)?;
     Ok(value)
 }
 
 fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let is_equal = !arguments.iter().any(Value::is_null) && order(call, arguments, 0, 1)?.is_eq();
+    let is_equal = !arguments.iter().any(Value::is_null) && compare_arguments(call, arguments, 0, 1)?.is_eq();
     Ok(if is_equal { Value::Null } else { value_at(arguments, 0) })
 }
 
-fn extreme(call: &Call<'_>, arguments: &[Value], ordering: Ordering) -> Result<Value> {
+fn greatest_or_least(call: &Call<'_>, arguments: &[Value], ordering: Ordering) -> Result<Value> {
     let mut places = (0..arguments.len()).filter(|at| !arguments[*at].is_null());
     let Some(mut best) = places.next() else { return Ok(Value::Null) };
     for at in places {
-        if order(call, arguments, at, best)? == ordering {
+        if compare_arguments(call, arguments, at, best)? == ordering {
             best = at;
         }
     }
@@ -183,10 +193,12 @@ fn extreme(call: &Call<'_>, arguments: &[Value], ordering: Ordering) -> Result<V
 }
 
 fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (Value::Array(mut array), Value::Array(keys)) = (value_at(arguments, 0), key(call, arguments, 0)?) else {
+    let (Value::Array(mut array), Value::Array(keys)) =
+        (value_at(arguments, 0), argument_sort_key(call, arguments, 0)?)
+    else {
         return Ok(Value::Null);
     };
-    let (sought, sought_type) = (key(call, arguments, 1)?, key_type(type_at(call, 1)));
+    let (sought, sought_type) = (argument_sort_key(call, arguments, 1)?, key_type(argument_type(call, 1)));
     let new = arguments.get(2).map(|new| Some(new.clone()).filter(|new| !new.is_null()));
     for (old, key) in std::mem::take(&mut array.values).into_iter().zip(keys.values) {
         let is_sought = match key {

@@ -2,23 +2,23 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::word::{MAX_LEVELS, Scanner, Word};
+use super::word::{LabelPattern, MAX_LEVELS, Scanner};
 
 /// A parsed `lquery`.
-pub(super) struct PathPattern<'a>(Vec<Item<'a>>);
+pub(super) struct PathPattern<'a>(Vec<PatternLevel<'a>>);
 
 /// The part of a pattern between two dots.
-struct Item<'a> {
+struct PatternLevel<'a> {
     /// The alternatives, of which a label must match one. Empty for `*`, which matches any label.
-    words: Vec<Word<'a>>,
+    alternatives: Vec<LabelPattern<'a>>,
     is_negated: bool,
     /// The least and the greatest number of labels, if they are given in braces.
-    count: Option<(usize, usize)>,
+    quantifier: Option<(usize, usize)>,
 }
 
 /// The type's input function: validates a pattern, and returns its output form.
 pub(super) fn input(text: &str) -> Result<String> {
-    Ok(Vec::from_iter(PathPattern::parse(text)?.0.iter().map(Item::output)).join("."))
+    Ok(Vec::from_iter(PathPattern::parse(text)?.0.iter().map(PatternLevel::output)).join("."))
 }
 
 impl<'a> PathPattern<'a> {
@@ -29,9 +29,9 @@ impl<'a> PathPattern<'a> {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         let mut scanner = Scanner::new("lquery", text);
-        let mut items = vec![Item::parse(&mut scanner)?];
+        let mut items = vec![PatternLevel::parse(&mut scanner)?];
         while scanner.accept('.') {
-            items.push(Item::parse(&mut scanner)?);
+            items.push(PatternLevel::parse(&mut scanner)?);
         }
         scanner.finish().map(|()| PathPattern(items))
     }
@@ -57,46 +57,50 @@ impl<'a> PathPattern<'a> {
     }
 }
 
-impl<'a> Item<'a> {
+impl<'a> PatternLevel<'a> {
     fn parse(scanner: &mut Scanner<'a>) -> Result<Self> {
-        let mut item = Item { words: Vec::new(), is_negated: false, count: None };
+        let mut item = PatternLevel { alternatives: Vec::new(), is_negated: false, quantifier: None };
         if !scanner.accept('*') {
             item.is_negated = scanner.accept('!');
             if item.is_negated && matches!(scanner.peek(), None | Some('.')) {
                 let message = format!("lquery syntax error at character {}", scanner.position);
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Empty labels are not allowed."));
             }
-            item.words.push(scanner.word()?);
+            item.alternatives.push(scanner.read_label_pattern()?);
             while scanner.accept('|') {
-                item.words.push(scanner.word()?);
+                item.alternatives.push(scanner.read_label_pattern()?);
             }
         }
         if scanner.accept('{') {
-            let low = limit(scanner, "Low")?;
+            let low = parse_repeat_bound(scanner, "Low")?;
             let (has_comma, position) = (scanner.accept(','), scanner.position);
-            let high = if has_comma { limit(scanner, "High")? } else { Some(low.ok_or_else(|| scanner.unexpected())?) };
+            let high = if has_comma {
+                parse_repeat_bound(scanner, "High")?
+            } else {
+                Some(low.ok_or_else(|| scanner.syntax_error())?)
+            };
             let (low, high) = (low.unwrap_or(0), high.unwrap_or(MAX_LEVELS));
             if low > high {
                 let detail = format!("Low limit ({low}) is greater than high limit ({high}), at character {position}.");
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
             }
             scanner.expect('}')?;
-            item.count = Some((low, high));
+            item.quantifier = Some((low, high));
         }
         Ok(item)
     }
 
     fn bounds(&self) -> (usize, usize) {
-        self.count.unwrap_or(if self.words.is_empty() { (0, MAX_LEVELS) } else { (1, 1) })
+        self.quantifier.unwrap_or(if self.alternatives.is_empty() { (0, MAX_LEVELS) } else { (1, 1) })
     }
 
     fn accepts(&self, label: &str) -> bool {
-        self.words.is_empty() || self.words.iter().any(|word| word.matches(label)) != self.is_negated
+        self.alternatives.is_empty() || self.alternatives.iter().any(|word| word.matches(label)) != self.is_negated
     }
 
     fn output(&self) -> String {
-        let words = Vec::from_iter(self.words.iter().map(Word::to_string)).join("|");
-        let count = match self.count {
+        let words = Vec::from_iter(self.alternatives.iter().map(LabelPattern::to_string)).join("|");
+        let count = match self.quantifier {
             None => String::new(),
             Some((low, high)) if low == high => format!("{{{low}}}"),
             Some((0, MAX_LEVELS)) => if words.is_empty() { "" } else { "{,}" }.to_owned(),
@@ -113,7 +117,7 @@ impl<'a> Item<'a> {
 }
 
 /// Consumes a number of labels, if there is one. `which` names it in the error for a number that is too large.
-fn limit(scanner: &mut Scanner<'_>, which: &str) -> Result<Option<usize>> {
+fn parse_repeat_bound(scanner: &mut Scanner<'_>, which: &str) -> Result<Option<usize>> {
     let position = scanner.position;
     let digits = scanner.take_while(|sign| sign.is_ascii_digit());
     match digits.parse::<usize>() {

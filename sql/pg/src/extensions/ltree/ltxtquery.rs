@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::word::{Scanner, Word, is_label_letter};
+use super::word::{LabelPattern, Scanner, is_label_letter};
 
 /// The maximum nesting of parentheses and negations. It bounds the parser's recursion.
 const MAX_DEPTH: usize = 256;
@@ -13,13 +13,13 @@ const MAX_TERMS: usize = 16_384;
 pub(super) struct TextQuery<'a>(Vec<Term<'a>>);
 
 enum Term<'a> {
-    Word(Word<'a>),
+    Word(LabelPattern<'a>),
     Not,
     And,
     Or,
 }
 
-fn syntax(message: &str) -> Error {
+fn syntax_error(message: &str) -> Error {
     Error::new(SqlState::SYNTAX_ERROR, message)
 }
 
@@ -55,7 +55,7 @@ impl<'a> TextQuery<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self> {
         let (mut query, mut scanner) = (TextQuery(Vec::new()), Scanner::new("ltxtquery", text));
         query.disjunction(&mut scanner, 0)?;
-        scanner.finish().map(|()| query).map_err(|_| syntax("syntax error"))
+        scanner.finish().map(|()| query).map_err(|_| syntax_error("syntax error"))
     }
 
     fn disjunction(&mut self, scanner: &mut Scanner<'a>, depth: usize) -> Result<()> {
@@ -86,15 +86,15 @@ impl<'a> TextQuery<'a> {
         } else if accept(scanner, '(') {
             self.disjunction(scanner, depth + 1)?;
             if !accept(scanner, ')') {
-                return Err(syntax("syntax error"));
+                return Err(syntax_error("syntax error"));
             }
         } else if scanner.peek().is_some_and(is_label_letter) {
-            self.0.push(Term::Word(scanner.word()?));
+            self.0.push(Term::Word(scanner.read_label_pattern()?));
             if scanner.peek().is_some_and(is_label_letter) {
-                return Err(syntax("modifiers syntax error"));
+                return Err(syntax_error("modifiers syntax error"));
             }
         } else {
-            return Err(syntax("operand syntax error"));
+            return Err(syntax_error("operand syntax error"));
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ pub(super) fn is_label_letter(letter: char) -> bool {
 
 /// A label in a pattern, with its modifiers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Word<'a> {
+pub(super) struct LabelPattern<'a> {
     text: &'a str,
     /// `%`: each underscore-separated part must match some part of the label.
     by_parts: bool,
@@ -27,7 +27,7 @@ pub(super) struct Word<'a> {
     is_prefix: bool,
 }
 
-impl Word<'_> {
+impl LabelPattern<'_> {
     pub(super) fn matches(&self, label: &str) -> bool {
         fn parts(text: &str) -> impl Iterator<Item = &str> {
             text.split('_').filter(|part| !part.is_empty())
@@ -45,7 +45,7 @@ impl Word<'_> {
     }
 }
 
-impl fmt::Display for Word<'_> {
+impl fmt::Display for LabelPattern<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let modifiers = [(self.by_parts, "%"), (self.ignores_case, "@"), (self.is_prefix, "*")];
         out.write_str(self.text)?;
@@ -87,16 +87,16 @@ impl<'a> Scanner<'a> {
     }
 
     pub(super) fn expect(&mut self, sign: char) -> Result<()> {
-        if self.accept(sign) { Ok(()) } else { Err(self.unexpected()) }
+        if self.accept(sign) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
     /// Fails unless the whole text has been consumed.
     pub(super) fn finish(&self) -> Result<()> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.unexpected()) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.syntax_error()) }
     }
 
     /// Returns the syntax error (42601) for the next character.
-    pub(super) fn unexpected(&self) -> Error {
+    pub(super) fn syntax_error(&self) -> Error {
         let message = format!("{} syntax error", self.type_name);
         match self.rest.is_empty() {
             true => Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Unexpected end of input."),
@@ -105,10 +105,10 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes a label. Fails with 42601 if there is none, and with 42622 if it is too long.
-    pub(super) fn label(&mut self) -> Result<&'a str> {
+    pub(super) fn read_label(&mut self) -> Result<&'a str> {
         let label = self.take_while(is_label_letter);
         match label.chars().count() {
-            0 => Err(self.unexpected()),
+            0 => Err(self.syntax_error()),
             1..=MAX_LABEL => Ok(label),
             length => Err(Error::new(SqlState::NAME_TOO_LONG, "label string is too long").with_detail(format!(
                 "Label length is {length}, must be at most {MAX_LABEL}, at character {}.",
@@ -118,10 +118,10 @@ impl<'a> Scanner<'a> {
     }
 
     /// Consumes a label and its modifiers.
-    pub(super) fn word(&mut self) -> Result<Word<'a>> {
-        let text = self.label()?;
+    pub(super) fn read_label_pattern(&mut self) -> Result<LabelPattern<'a>> {
+        let text = self.read_label()?;
         let signs = self.take_while(|sign| matches!(sign, '%' | '@' | '*'));
-        Ok(Word {
+        Ok(LabelPattern {
             text,
             by_parts: signs.contains('%'),
             ignores_case: signs.contains('@'),

@@ -4,8 +4,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Record, Value, oid};
 
-use super::cipher::failure;
-use crate::extensions::{array, bytes, invalid, text};
+use super::cipher::crypto_error;
+use crate::extensions::{bytes_argument, invalid_parameter_error, make_array, text_argument};
 
 /// The number of bytes that one line of 76 characters encodes.
 const LINE_BYTES: usize = 57;
@@ -30,10 +30,14 @@ fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&
             format!("null value not allowed for header {description}"),
         )),
         Some(part) if !part.is_ascii() => {
-            Err(invalid(format!("header {description} must not contain non-ASCII characters")))
+            Err(invalid_parameter_error(format!("header {description} must not contain non-ASCII characters")))
         }
-        Some(part) if description == "key" && part.contains(": ") => Err(invalid("header key must not contain \": \"")),
-        Some(part) if part.contains('\n') => Err(invalid(format!("header {description} must not contain newlines"))),
+        Some(part) if description == "key" && part.contains(": ") => {
+            Err(invalid_parameter_error("header key must not contain \": \""))
+        }
+        Some(part) if part.contains('\n') => {
+            Err(invalid_parameter_error(format!("header {description} must not contain newlines")))
+        }
         Some(part) => Ok(part),
     };
     parts.values.iter().map(checked).collect()
@@ -45,7 +49,7 @@ pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
     if keys.len() != values.len() {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
     }
-    let (data, mut lines) = (bytes(arguments, 0), vec!["-----BEGIN PGP MESSAGE-----".to_owned()]);
+    let (data, mut lines) = (bytes_argument(arguments, 0), vec!["-----BEGIN PGP MESSAGE-----".to_owned()]);
     lines.extend(keys.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));
     lines.push(String::new());
     lines.extend(data.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)));
@@ -53,35 +57,37 @@ pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
     Ok(Value::Text(lines.join("\n")))
 }
 
-fn corrupt() -> Error {
-    failure("Corrupt ascii-armor")
+fn corrupt_armor_error() -> Error {
+    crypto_error("Corrupt ascii-armor")
 }
 
 /// Returns the header lines and the body lines of the first armored block in a text.
-fn split(armored: &str) -> Result<(Vec<&str>, Vec<&str>)> {
+fn split_armor(armored: &str) -> Result<(Vec<&str>, Vec<&str>)> {
     let is_border = |line: &str, word: &str| line.strip_prefix(word).is_some_and(|rest| rest.ends_with("-----"));
     let lines = Vec::from_iter(armored.lines().skip_while(|line| !is_border(line, "-----BEGIN")).skip(1));
-    let end = lines.iter().position(|line| is_border(line, "-----END")).ok_or_else(corrupt)?;
-    let blank = lines[..end].iter().position(|line| line.is_empty()).ok_or_else(corrupt)?;
+    let end = lines.iter().position(|line| is_border(line, "-----END")).ok_or_else(corrupt_armor_error)?;
+    let blank = lines[..end].iter().position(|line| line.is_empty()).ok_or_else(corrupt_armor_error)?;
     Ok((lines[..blank].to_vec(), lines[blank + 1..end].to_vec()))
 }
 
 /// Implements `dearmor`. Fails with 39000 unless the checksum is present and right.
 pub(super) fn dearmor(arguments: &[Value]) -> Result<Value> {
-    let body = String::from_iter(split(text(arguments, 0))?.1.iter().flat_map(|line| line.split_ascii_whitespace()));
-    let (data, sum) = body.rsplit_once('=').ok_or_else(corrupt)?;
+    let body = String::from_iter(
+        split_armor(text_argument(arguments, 0))?.1.iter().flat_map(|line| line.split_ascii_whitespace()),
+    );
+    let (data, sum) = body.rsplit_once('=').ok_or_else(corrupt_armor_error)?;
     match (STANDARD.decode(data), STANDARD.decode(sum)) {
         (Ok(data), Ok(sum)) if sum == checksum(&data) => Ok(Value::Bytea(data)),
-        _ => Err(corrupt()),
+        _ => Err(corrupt_armor_error()),
     }
 }
 
 /// Implements `pgp_armor_headers`.
 pub(super) fn headers(arguments: &[Value]) -> Result<Value> {
     let row = |line: &str| -> Result<Value> {
-        let (key, value) = line.split_once(": ").ok_or_else(corrupt)?;
+        let (key, value) = line.split_once(": ").ok_or_else(corrupt_armor_error)?;
         Ok(Value::Record(Box::new(Record::new(vec![oid::TEXT; 2], vec![Value::text(key), Value::text(value)]))))
     };
-    let rows = split(text(arguments, 0))?.0.into_iter().map(row).collect::<Result<Vec<_>>>()?;
-    Ok(array(rows.into_iter()))
+    let rows = split_armor(text_argument(arguments, 0))?.0.into_iter().map(row).collect::<Result<Vec<_>>>()?;
+    Ok(make_array(rows.into_iter()))
 }

@@ -10,10 +10,10 @@ use des::{Des, TdesEde3};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
-use crate::extensions::{bytes, invalid, text};
+use crate::extensions::{bytes_argument, invalid_parameter_error, text_argument};
 
 /// Returns the error 39000, with which pgcrypto reports bad keys and data.
-pub(super) fn failure(message: impl Into<String>) -> Error {
+pub(super) fn crypto_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION, message.into())
 }
 
@@ -28,7 +28,7 @@ pub(super) enum Direction {
 pub(super) struct Cipher {
     /// The length of a block in bytes.
     pub block_bytes: usize,
-    apply: Box<BlockFunction>,
+    block_function: Box<BlockFunction>,
 }
 
 type BlockFunction = dyn Fn(Direction, &mut [u8]);
@@ -38,27 +38,27 @@ fn xor(target: &mut [u8], other: &[u8]) {
 }
 
 /// Truncates `bytes`, or pads them with zeros, to `length`.
-fn fitted(bytes: &[u8], length: usize) -> Vec<u8> {
+fn pad_or_truncate(bytes: &[u8], length: usize) -> Vec<u8> {
     bytes.iter().copied().chain(std::iter::repeat(0)).take(length).collect()
 }
 
 impl Cipher {
     fn new<C: KeyInit + BlockCipherEncrypt + BlockCipherDecrypt + 'static>(key: &[u8]) -> Result<Self> {
-        let cipher = C::new_from_slice(key).map_err(|_| failure("Cipher cannot be initialized ?"))?;
+        let cipher = C::new_from_slice(key).map_err(|_| crypto_error("Cipher cannot be initialized ?"))?;
         let apply = move |direction: Direction, block: &mut [u8]| match <&mut Block<C>>::try_from(block) {
             Ok(block) if direction == Direction::Encrypt => cipher.encrypt_block(block),
             Ok(block) => cipher.decrypt_block(block),
             Err(_) => unreachable!("the modes pass only whole blocks"),
         };
-        Ok(Cipher { block_bytes: Block::<C>::default().len(), apply: Box::new(apply) })
+        Ok(Cipher { block_bytes: Block::<C>::default().len(), block_function: Box::new(apply) })
     }
 
     /// Creates AES with the shortest key length that holds `key`, which is padded with zeros or cut to 256 bits.
     pub(super) fn aes(key: &[u8]) -> Result<Self> {
         match key.len() {
-            0..=16 => Self::new::<Aes128>(&fitted(key, 16)),
-            17..=24 => Self::new::<Aes192>(&fitted(key, 24)),
-            _ => Self::new::<Aes256>(&fitted(key, 32)),
+            0..=16 => Self::new::<Aes128>(&pad_or_truncate(key, 16)),
+            17..=24 => Self::new::<Aes192>(&pad_or_truncate(key, 24)),
+            _ => Self::new::<Aes256>(&pad_or_truncate(key, 32)),
         }
     }
 
@@ -73,20 +73,20 @@ impl Cipher {
 
     /// Creates Triple DES. The key is padded with zeros or cut to 192 bits.
     pub(super) fn triple_des(key: &[u8]) -> Result<Self> {
-        Self::new::<TdesEde3>(&fitted(key, 24))
+        Self::new::<TdesEde3>(&pad_or_truncate(key, 24))
     }
 
     /// Creates CAST5 with at most 128 bits of `key`.
     pub(super) fn cast5(key: &[u8]) -> Result<Self> {
         // The library requires five bytes. The key schedule pads the key with zeros.
-        Self::new::<Cast5>(&fitted(key, key.len().clamp(5, 16)))
+        Self::new::<Cast5>(&pad_or_truncate(key, key.len().clamp(5, 16)))
     }
 
     /// Applies cipher feedback mode in place. The data may have any length.
-    pub(super) fn cfb(&self, direction: Direction, iv: &[u8], data: &mut [u8]) {
-        let mut feedback = fitted(iv, self.block_bytes);
+    pub(super) fn apply_cfb(&self, direction: Direction, iv: &[u8], data: &mut [u8]) {
+        let mut feedback = pad_or_truncate(iv, self.block_bytes);
         for block in data.chunks_mut(self.block_bytes) {
-            (self.apply)(Direction::Encrypt, &mut feedback);
+            (self.block_function)(Direction::Encrypt, &mut feedback);
             for (byte, stream) in block.iter_mut().zip(&mut feedback) {
                 let output = *byte ^ *stream;
                 *stream = if direction == Direction::Encrypt { output } else { *byte };
@@ -96,19 +96,19 @@ impl Cipher {
     }
 
     /// Applies cipher block chaining to whole blocks in place, or electronic codebook mode if there is no `iv`.
-    fn chain(&self, direction: Direction, iv: Option<&[u8]>, data: &mut [u8]) {
-        let mut previous = iv.map(|iv| fitted(iv, self.block_bytes));
+    fn apply_cbc_or_ecb(&self, direction: Direction, iv: Option<&[u8]>, data: &mut [u8]) {
+        let mut previous = iv.map(|iv| pad_or_truncate(iv, self.block_bytes));
         for block in data.chunks_exact_mut(self.block_bytes) {
             match (&mut previous, direction) {
-                (None, _) => (self.apply)(direction, block),
+                (None, _) => (self.block_function)(direction, block),
                 (Some(previous), Direction::Encrypt) => {
                     xor(block, previous);
-                    (self.apply)(direction, block);
+                    (self.block_function)(direction, block);
                     previous.copy_from_slice(block);
                 }
                 (Some(previous), Direction::Decrypt) => {
                     let encrypted = block.to_vec();
-                    (self.apply)(direction, block);
+                    (self.block_function)(direction, block);
                     xor(block, previous);
                     *previous = encrypted;
                 }
@@ -118,8 +118,8 @@ impl Cipher {
 }
 
 /// Splits `algorithm[-mode][/pad:padding]` into the name in lower case, and whether PKCS padding applies.
-fn parse_type(written: &str) -> Result<(String, bool)> {
-    let refused = |reason: &str| invalid(format!("Cannot use \"{written}\": {reason}"));
+fn parse_cipher_spec(written: &str) -> Result<(String, bool)> {
+    let refused = |reason: &str| invalid_parameter_error(format!("Cannot use \"{written}\": {reason}"));
     let (mut parts, mut is_padded) = (written.split('/'), true);
     let name = parts.next().unwrap_or_default().to_ascii_lowercase();
     for option in parts.filter(|option| !option.is_empty()) {
@@ -135,26 +135,30 @@ fn parse_type(written: &str) -> Result<(String, bool)> {
 }
 
 /// Implements `encrypt`, `decrypt` and their forms with an initialisation vector. `function` names the one in errors.
-pub(super) fn run(function: &str, direction: Direction, arguments: &[Value]) -> Result<Value> {
-    let (mut data, key) = (bytes(arguments, 0).to_vec(), bytes(arguments, 1));
-    let (iv, written) =
-        if arguments.len() > 3 { (bytes(arguments, 2), text(arguments, 3)) } else { (&[][..], text(arguments, 2)) };
-    let (name, is_padded) = parse_type(written)?;
+pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments: &[Value]) -> Result<Value> {
+    let (mut data, key) = (bytes_argument(arguments, 0).to_vec(), bytes_argument(arguments, 1));
+    let (iv, written) = if arguments.len() > 3 {
+        (bytes_argument(arguments, 2), text_argument(arguments, 3))
+    } else {
+        (&[][..], text_argument(arguments, 2))
+    };
+    let (name, is_padded) = parse_cipher_spec(written)?;
     let (algorithm, mode) = name.split_once('-').unwrap_or((name.as_str(), "cbc"));
     let cipher = match (algorithm, mode) {
         ("aes" | "rijndael", "cbc" | "ecb") => Cipher::aes(key)?,
         ("bf" | "blowfish", "cbc" | "ecb" | "cfb") => Cipher::blowfish(key)?,
         ("3des" | "des3", "cbc" | "ecb") => Cipher::triple_des(key)?,
-        ("des", "cbc" | "ecb") => Cipher::new::<Des>(&fitted(key, 8))?,
+        ("des", "cbc" | "ecb") => Cipher::new::<Des>(&pad_or_truncate(key, 8))?,
         ("cast5", "cbc" | "ecb") => Cipher::cast5(key)?,
-        _ => return Err(invalid(format!("Cannot use \"{written}\": No such cipher algorithm"))),
+        _ => return Err(invalid_parameter_error(format!("Cannot use \"{written}\": No such cipher algorithm"))),
     };
     if mode == "cfb" {
-        cipher.cfb(direction, iv, &mut data);
+        cipher.apply_cfb(direction, iv, &mut data);
         return Ok(Value::Bytea(data));
     }
     let (size, encrypts) = (cipher.block_bytes, direction == Direction::Encrypt);
-    let failed = || failure(format!("{function} error: {} failed", if encrypts { "Encryption" } else { "Decryption" }));
+    let failed =
+        || crypto_error(format!("{function} error: {} failed", if encrypts { "Encryption" } else { "Decryption" }));
     if is_padded && encrypts {
         let padding = size - data.len() % size;
         data.resize(data.len() + padding, padding as u8);
@@ -162,7 +166,7 @@ pub(super) fn run(function: &str, direction: Direction, arguments: &[Value]) -> 
     if !data.len().is_multiple_of(size) {
         return Err(failed());
     }
-    cipher.chain(direction, (mode == "cbc").then_some(iv), &mut data);
+    cipher.apply_cbc_or_ecb(direction, (mode == "cbc").then_some(iv), &mut data);
     if is_padded && !encrypts {
         let last = data.last().copied().filter(|last| (1..=size).contains(&usize::from(*last))).ok_or_else(failed)?;
         if data.split_off(data.len() - usize::from(last)).iter().any(|byte| *byte != last) {
@@ -179,7 +183,7 @@ mod tests {
     #[test]
     fn blowfish_agrees_with_its_published_test_vector() {
         let mut block = [0; 8];
-        Cipher::blowfish(&[0]).unwrap().chain(Direction::Encrypt, None, &mut block);
+        Cipher::blowfish(&[0]).unwrap().apply_cbc_or_ecb(Direction::Encrypt, None, &mut block);
         assert_eq!(u64::from_be_bytes(block), 0x4ef9_9745_6198_dd78);
     }
 }

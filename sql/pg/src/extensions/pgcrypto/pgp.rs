@@ -12,9 +12,9 @@ use rupg_types::Value;
 use sha1::Sha1;
 use sha2::{Sha256, Sha384, Sha512};
 
-use super::cipher::{Cipher, Direction, failure};
+use super::cipher::{Cipher, Direction, crypto_error};
 use crate::{
-    extensions::{bytes, text},
+    extensions::{bytes_argument, text_argument},
     parse::parsed::not_yet,
 };
 
@@ -37,11 +37,11 @@ const DIGESTS: [(&str, u8); 6] = [("md5", 1), ("sha1", 2), ("sha-1", 2), ("sha25
 /// The maximum size of a decompressed message, which keeps a small message from exhausting memory.
 const MAX_INFLATED_BYTES: usize = 256 << 20;
 
-fn corrupt() -> Error {
-    failure("Wrong key or corrupt data")
+fn corrupt_data_error() -> Error {
+    crypto_error("Wrong key or corrupt data")
 }
 
-fn random(call: &Call<'_>, count: usize) -> Vec<u8> {
+fn random_bytes(call: &Call<'_>, count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
     call.session.strong_random(&mut bytes);
     bytes
@@ -77,12 +77,12 @@ impl Options {
             s2k_digest: 2,
             s2k_cipher: None,
         };
-        let illegal = || failure("Illegal argument to function");
+        let illegal = || crypto_error("Illegal argument to function");
         for option in list.to_ascii_lowercase().split_terminator(',') {
             let (name, value) = option.split_once('=').ok_or_else(illegal)?;
             let code_named = |all: &[(&str, u8)], description: &str| {
                 let found = all.iter().find(|(candidate, _)| *candidate == value.trim()).map(|(_, number)| *number);
-                found.ok_or_else(|| failure(format!("Unsupported {description} algorithm")))
+                found.ok_or_else(|| crypto_error(format!("Unsupported {description} algorithm")))
             };
             match (name.trim(), value.trim().parse::<usize>().unwrap_or(0)) {
                 ("cipher-algo", _) => options.cipher = code_named(&CIPHERS, "cipher")?,
@@ -107,12 +107,12 @@ impl Options {
 }
 
 /// Returns the key length of a cipher.
-fn key_bytes(cipher: u8) -> Result<usize> {
+fn key_length(cipher: u8) -> Result<usize> {
     match cipher {
         3 | 4 | 7 => Ok(16),
         2 | 8 => Ok(24),
         9 => Ok(32),
-        _ => Err(corrupt()),
+        _ => Err(corrupt_data_error()),
     }
 }
 
@@ -126,12 +126,12 @@ fn cipher_of(cipher: u8, key: &[u8]) -> Result<Cipher> {
 }
 
 /// Returns the number of bytes that an iterated key derivation hashes, from its one-byte code (section 3.7.1.3).
-fn hashed_bytes(code: u8) -> usize {
+fn s2k_byte_count(code: u8) -> usize {
     (16 + usize::from(code & 15)) << (6 + (code >> 4))
 }
 
 /// Hashes `count` bytes of the repeated `seed`, with one more leading zero for each further block of the key.
-fn derive<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
+fn derive_key<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
     let (mut key, mut zeros) = (Vec::new(), Vec::new());
     let run = seed.repeat(1 + 4096 / seed.len().max(1));
     while key.len() < length {
@@ -146,40 +146,41 @@ fn derive<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
 }
 
 fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8]> {
-    input.split_off(..count).ok_or_else(corrupt)
+    input.split_off(..count).ok_or_else(corrupt_data_error)
 }
 
 /// Reads a big-endian number of `count` bytes.
-fn number(input: &mut &[u8], count: usize) -> Result<usize> {
+fn read_number(input: &mut &[u8], count: usize) -> Result<usize> {
     Ok(take(input, count)?.iter().fold(0, |number, byte| (number << 8) | usize::from(*byte)))
 }
 
-fn byte(input: &mut &[u8]) -> Result<u8> {
-    number(input, 1).map(|number| number as u8)
+fn read_byte(input: &mut &[u8]) -> Result<u8> {
+    read_number(input, 1).map(|number| number as u8)
 }
 
 /// Reads the start of a session key packet, up to the end of its string-to-key specifier (section 5.3). Returns its
 /// cipher and the key that it derives from the password.
 fn password_key(packet: &mut &[u8], password: &[u8]) -> Result<(u8, Vec<u8>)> {
-    let (version, cipher, mode, digest) = (byte(packet)?, byte(packet)?, byte(packet)?, byte(packet)?);
+    let (version, cipher, mode, digest) =
+        (read_byte(packet)?, read_byte(packet)?, read_byte(packet)?, read_byte(packet)?);
     if version != 4 || !matches!(mode, 0 | 1 | 3) {
-        return Err(corrupt());
+        return Err(corrupt_data_error());
     }
     let seed = [take(packet, if mode == 0 { 0 } else { 8 })?, password].concat();
-    let count = if mode == 3 { hashed_bytes(byte(packet)?).max(seed.len()) } else { seed.len() };
+    let count = if mode == 3 { s2k_byte_count(read_byte(packet)?).max(seed.len()) } else { seed.len() };
     let derive: fn(&[u8], usize, usize) -> Vec<u8> = match digest {
-        1 => derive::<Md5>,
-        2 => derive::<Sha1>,
-        8 => derive::<Sha256>,
-        9 => derive::<Sha384>,
-        10 => derive::<Sha512>,
-        _ => return Err(failure("Unsupported digest algorithm")),
+        1 => derive_key::<Md5>,
+        2 => derive_key::<Sha1>,
+        8 => derive_key::<Sha256>,
+        9 => derive_key::<Sha384>,
+        10 => derive_key::<Sha512>,
+        _ => return Err(crypto_error("Unsupported digest algorithm")),
     };
-    Ok((cipher, derive(&seed, count, key_bytes(cipher)?)))
+    Ok((cipher, derive(&seed, count, key_length(cipher)?)))
 }
 
 /// Frames a packet in the new format (section 4.2.2).
-fn packet(tag: u8, body: &[u8]) -> Vec<u8> {
+fn write_packet(tag: u8, body: &[u8]) -> Vec<u8> {
     let length = match body.len() {
         length @ 0..192 => vec![length as u8],
         length @ 192..8384 => ((length - 192) as u16 + 0xc000).to_be_bytes().to_vec(),
@@ -190,20 +191,20 @@ fn packet(tag: u8, body: &[u8]) -> Vec<u8> {
 
 /// Reads a packet in the old or the new format, and returns its tag and body.
 fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
-    let header = byte(input)?;
+    let header = read_byte(input)?;
     if header >> 6 == 0b10 {
-        let length = if header & 3 == 3 { input.len() } else { number(input, 1 << (header & 3))? };
+        let length = if header & 3 == 3 { input.len() } else { read_number(input, 1 << (header & 3))? };
         return Ok(((header >> 2) & 15, take(input, length)?.to_vec()));
     }
     if header >> 6 != 0b11 {
-        return Err(corrupt());
+        return Err(corrupt_data_error());
     }
     let mut body = Vec::new();
     loop {
-        let (length, is_partial) = match number(input, 1)? {
+        let (length, is_partial) = match read_number(input, 1)? {
             first @ 0..192 => (first, false),
-            first @ 192..224 => (((first - 192) << 8) + number(input, 1)? + 192, false),
-            255 => (number(input, 4)?, false),
+            first @ 192..224 => (((first - 192) << 8) + read_number(input, 1)? + 192, false),
+            255 => (read_number(input, 4)?, false),
             first => (1 << (first & 31), true),
         };
         body.extend_from_slice(take(input, length)?);
@@ -215,118 +216,118 @@ fn read_packet(input: &mut &[u8]) -> Result<(u8, Vec<u8>)> {
 
 /// Applies the cipher as the packet without a modification detection code requires: the feedback restarts after the
 /// prefix, which `data` must contain (section 13.9).
-fn resynchronized(cipher: &Cipher, direction: Direction, data: &mut [u8]) {
+fn apply_resync_cfb(cipher: &Cipher, direction: Direction, data: &mut [u8]) {
     let (prefix, rest) = data.split_at_mut(cipher.block_bytes + 2);
     let before = prefix.to_vec();
-    cipher.cfb(direction, &[], prefix);
-    cipher.cfb(direction, if direction == Direction::Encrypt { &prefix[2..] } else { &before[2..] }, rest);
+    cipher.apply_cfb(direction, &[], prefix);
+    cipher.apply_cfb(direction, if direction == Direction::Encrypt { &prefix[2..] } else { &before[2..] }, rest);
 }
 
 /// Returns the literal packet for the first argument, inside a compressed packet if the options ask for one.
-fn contents(call: &Call<'_>, arguments: &[Value], is_text: bool, options: &Options) -> Result<Vec<u8>> {
+fn plaintext_packet(call: &Call<'_>, arguments: &[Value], is_text: bool, options: &Options) -> Result<Vec<u8>> {
     /// The seconds from 1970 to 2000, where the session's clock starts.
     const EPOCH_SECONDS: i64 = 946_684_800;
-    let converted = (is_text && options.converts_line_ends).then(|| text(arguments, 0).replace('\n', "\r\n"));
-    let data = converted.as_ref().map_or(bytes(arguments, 0), String::as_bytes);
+    let converted = (is_text && options.converts_line_ends).then(|| text_argument(arguments, 0).replace('\n', "\r\n"));
+    let data = converted.as_ref().map_or(bytes_argument(arguments, 0), String::as_bytes);
     let format = match (is_text, options.is_unicode) {
         (false, _) => b'b',
         (true, false) => b't',
         (true, true) => b'u',
     };
     let time = (call.session.clock() / 1_000_000 + EPOCH_SECONDS) as u32;
-    let literal = packet(LITERAL, &[&[format, 0][..], &time.to_be_bytes()[..], data].concat());
+    let literal = write_packet(LITERAL, &[&[format, 0][..], &time.to_be_bytes()[..], data].concat());
     let compressed = match (options.compression, options.compression_level) {
         (0, _) | (_, 0) => return Ok(literal),
         (1, level) => deflate::compress_to_vec(&literal, level),
         (2, level) => deflate::compress_to_vec_zlib(&literal, level),
-        _ => return Err(failure("Unsupported compression algorithm")),
+        _ => return Err(crypto_error("Unsupported compression algorithm")),
     };
-    Ok(packet(COMPRESSED, &[&[options.compression][..], &compressed[..]].concat()))
+    Ok(write_packet(COMPRESSED, &[&[options.compression][..], &compressed[..]].concat()))
 }
 
 /// Implements `pgp_sym_encrypt` and `pgp_sym_encrypt_bytea`.
 pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Result<Value> {
-    let options = Options::parse(text(arguments, 2))?;
+    let options = Options::parse(text_argument(arguments, 2))?;
     let key_cipher = options.s2k_cipher.filter(|_| options.has_session_key).unwrap_or(options.cipher);
     let mut head = vec![4, key_cipher, options.s2k_mode, options.s2k_digest];
-    head.extend(random(call, if options.s2k_mode == 0 { 0 } else { 8 }));
+    head.extend(random_bytes(call, if options.s2k_mode == 0 { 0 } else { 8 }));
     if options.s2k_mode == 3 {
-        let count_code = options.s2k_count.and_then(|count| (0..=u8::MAX).find(|code| hashed_bytes(*code) >= count));
+        let count_code = options.s2k_count.and_then(|count| (0..=u8::MAX).find(|code| s2k_byte_count(*code) >= count));
         // The default is a random count from 65,536 to 253,952.
-        head.push(count_code.unwrap_or_else(|| 96 + (random(call, 1)[0] & 31)));
+        head.push(count_code.unwrap_or_else(|| 96 + (random_bytes(call, 1)[0] & 31)));
     }
-    let (_, mut key) = password_key(&mut head.as_slice(), bytes(arguments, 1))?;
+    let (_, mut key) = password_key(&mut head.as_slice(), bytes_argument(arguments, 1))?;
     if options.has_session_key {
-        let session_key = random(call, key_bytes(options.cipher)?);
+        let session_key = random_bytes(call, key_length(options.cipher)?);
         let mut wrapped = [&[options.cipher][..], &session_key[..]].concat();
-        cipher_of(key_cipher, &key)?.cfb(Direction::Encrypt, &[], &mut wrapped);
+        cipher_of(key_cipher, &key)?.apply_cfb(Direction::Encrypt, &[], &mut wrapped);
         head.extend(wrapped);
         key = session_key;
     }
     let cipher = cipher_of(options.cipher, &key)?;
-    let mut body = random(call, cipher.block_bytes);
+    let mut body = random_bytes(call, cipher.block_bytes);
     body.extend_from_within(cipher.block_bytes - 2..);
-    body.extend(contents(call, arguments, is_text, &options)?);
+    body.extend(plaintext_packet(call, arguments, is_text, &options)?);
     let encrypted = if options.omits_code {
-        resynchronized(&cipher, Direction::Encrypt, &mut body);
-        packet(ENCRYPTED, &body)
+        apply_resync_cfb(&cipher, Direction::Encrypt, &mut body);
+        write_packet(ENCRYPTED, &body)
     } else {
         body.extend(CODE_HEADER);
         let code = Sha1::digest(&body);
         body.extend_from_slice(&code);
-        cipher.cfb(Direction::Encrypt, &[], &mut body);
-        packet(PROTECTED, &[&[1][..], &body[..]].concat())
+        cipher.apply_cfb(Direction::Encrypt, &[], &mut body);
+        write_packet(PROTECTED, &[&[1][..], &body[..]].concat())
     };
-    Ok(Value::Bytea([packet(SESSION_KEY, &head), encrypted].concat()))
+    Ok(Value::Bytea([write_packet(SESSION_KEY, &head), encrypted].concat()))
 }
 
 /// Returns the cipher of a message's data, given the body of its session key packet.
 fn data_cipher(mut packet: &[u8], password: &[u8]) -> Result<Cipher> {
     let (number, key) = password_key(&mut packet, password)?;
     let (cipher, mut wrapped) = (cipher_of(number, &key)?, packet.to_vec());
-    cipher.cfb(Direction::Decrypt, &[], &mut wrapped);
+    cipher.apply_cfb(Direction::Decrypt, &[], &mut wrapped);
     match wrapped.split_first() {
         None => Ok(cipher),
-        Some((number, key)) if key_bytes(*number).is_ok_and(|length| length == key.len()) => cipher_of(*number, key),
-        Some(_) => Err(corrupt()),
+        Some((number, key)) if key_length(*number).is_ok_and(|length| length == key.len()) => cipher_of(*number, key),
+        Some(_) => Err(corrupt_data_error()),
     }
 }
 
 /// Decrypts and verifies the body of an encrypted packet, and returns the packets inside.
-fn open(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>> {
+fn decrypt_packet(cipher: &Cipher, tag: u8, mut body: Vec<u8>) -> Result<Vec<u8>> {
     let size = cipher.block_bytes;
     if tag == PROTECTED && body.len() > size + 2 + CODE_BYTES && body.remove(0) == 1 {
-        cipher.cfb(Direction::Decrypt, &[], &mut body);
+        cipher.apply_cfb(Direction::Decrypt, &[], &mut body);
         let code = body.split_off(body.len() - (CODE_BYTES - CODE_HEADER.len()));
         if Sha1::digest(&body)[..] != code[..] || body.split_off(body.len() - CODE_HEADER.len()) != CODE_HEADER {
-            return Err(corrupt());
+            return Err(corrupt_data_error());
         }
     } else if tag == ENCRYPTED && body.len() > size + 2 {
-        resynchronized(cipher, Direction::Decrypt, &mut body);
+        apply_resync_cfb(cipher, Direction::Decrypt, &mut body);
     } else {
-        return Err(corrupt());
+        return Err(corrupt_data_error());
     }
-    if body[size - 2..size] == body[size..size + 2] { Ok(body.split_off(size + 2)) } else { Err(corrupt()) }
+    if body[size - 2..size] == body[size..size + 2] { Ok(body.split_off(size + 2)) } else { Err(corrupt_data_error()) }
 }
 
 /// Returns the format letter and the data of the literal packet in `packets`, which may be compressed once.
-fn literal(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
+fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
     let (mut tag, mut body) = read_packet(&mut packets)?;
     if tag == COMPRESSED {
         let inflated = match body.split_first() {
             Some((0, data)) => Some(data.to_vec()),
             Some((1, data)) => inflate::decompress_to_vec_with_limit(data, MAX_INFLATED_BYTES).ok(),
             Some((2, data)) => inflate::decompress_to_vec_zlib_with_limit(data, MAX_INFLATED_BYTES).ok(),
-            Some((3, _)) => return Err(failure("Unsupported compression algorithm")),
+            Some((3, _)) => return Err(crypto_error("Unsupported compression algorithm")),
             _ => None,
         };
-        (tag, body) = read_packet(&mut inflated.ok_or_else(corrupt)?.as_slice())?;
+        (tag, body) = read_packet(&mut inflated.ok_or_else(corrupt_data_error)?.as_slice())?;
     }
     if tag != LITERAL || !packets.is_empty() {
-        return Err(corrupt());
+        return Err(corrupt_data_error());
     }
     let mut rest = body.as_slice();
-    let (format, name_bytes) = (byte(&mut rest)?, number(&mut rest, 1)?);
+    let (format, name_bytes) = (read_byte(&mut rest)?, read_number(&mut rest, 1)?);
     // Skip the file name and the time.
     take(&mut rest, name_bytes + 4)?;
     Ok((format, rest.to_vec()))
@@ -334,25 +335,27 @@ fn literal(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
 
 /// Implements `pgp_sym_decrypt` and `pgp_sym_decrypt_bytea`.
 pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
-    let options = Options::parse(text(arguments, 2))?;
-    let (mut message, mut cipher, mut found) = (bytes(arguments, 0), None, None);
+    let options = Options::parse(text_argument(arguments, 2))?;
+    let (mut message, mut cipher, mut found) = (bytes_argument(arguments, 0), None, None);
     while !message.is_empty() {
         match read_packet(&mut message)? {
             (MARKER, _) => {}
             (PUBLIC_SESSION_KEY, _) => return Err(not_yet("a PGP message for a public key")),
-            (SESSION_KEY, body) if cipher.is_none() => cipher = Some(data_cipher(&body, bytes(arguments, 1))?),
+            (SESSION_KEY, body) if cipher.is_none() => cipher = Some(data_cipher(&body, bytes_argument(arguments, 1))?),
             // As in PostgreSQL, only the first password of a message is tried.
             (SESSION_KEY, _) => {}
-            (tag, body) if found.is_none() => found = Some(open(cipher.as_ref().ok_or_else(corrupt)?, tag, body)?),
-            _ => return Err(corrupt()),
+            (tag, body) if found.is_none() => {
+                found = Some(decrypt_packet(cipher.as_ref().ok_or_else(corrupt_data_error)?, tag, body)?)
+            }
+            _ => return Err(corrupt_data_error()),
         }
     }
-    let (format, data) = literal(&found.ok_or_else(corrupt)?)?;
+    let (format, data) = read_literal_packet(&found.ok_or_else(corrupt_data_error)?)?;
     if !is_text {
         return Ok(Value::Bytea(data));
     }
     if !matches!(format, b't' | b'u') {
-        return Err(failure("Not text data"));
+        return Err(crypto_error("Not text data"));
     }
     let not_text = || Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"");
     let text = String::from_utf8(data).ok().filter(|text| !text.contains('\0')).ok_or_else(not_text)?;

@@ -12,7 +12,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{ExprCollation, built_in, failing, has_pattern, merging, replace, runtime, type_for, written_arguments};
+use super::{
+    ExprCollation, builtin_name, collation_to_type, error_expr, has_pattern, nondeterministic_collator, replace,
+    runtime, written_arguments,
+};
 use crate::{
     AnalyzerCatalog,
     collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION, is_row, key_type},
@@ -40,28 +43,28 @@ const SUBSTRING_SEARCHES: [&str; 7] =
 
 /// Returns the number of parameters of a user-defined function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
-pub(super) fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
+pub(super) fn string_body_arity(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
     let definition = object_of(function).and_then(|_| names.catalog().function(function))?;
     (matches!(definition.lang, SQL | PLPGSQL) && definition.kind == b'f' && !definition.src.is_empty())
         .then_some(definition.argtypes.len())
 }
 
 /// Returns true for a function that returns the least or the greatest of its arguments.
-fn is_extreme(function: u32) -> bool {
-    let name = extensions::symbol(function).unwrap_or_else(|| built_in(function));
+fn is_greatest_or_least(function: u32) -> bool {
+    let name = extensions::symbol(function).unwrap_or_else(|| builtin_name(function));
     let prefix = name.strip_suffix("_smaller").or_else(|| name.strip_suffix("_larger"));
-    base_type::is_extreme(function) || prefix.is_some_and(|prefix| EXTREMES.contains(&prefix))
+    base_type::is_greatest_or_least(function) || prefix.is_some_and(|prefix| EXTREMES.contains(&prefix))
 }
 
 /// Returns true for `min`, `max` and the aggregates that are defined like them.
-fn keeps_extreme(aggregate: u32) -> bool {
-    let row = builtin::aggregate(overrides::original(aggregate));
-    row.is_some_and(|row| is_extreme(row.transfn) && row.finalfn == 0 && row.initval.is_none())
+fn is_min_max_aggregate(aggregate: u32) -> bool {
+    let row = builtin::aggregate(overrides::original_oid(aggregate));
+    row.is_some_and(|row| is_greatest_or_least(row.transfn) && row.finalfn == 0 && row.initval.is_none())
 }
 
 /// Builds the extra argument by which a user-defined function learns the collation of its call.
 fn collation_argument(collation: Collation) -> Expr {
-    Expr::new(ExprKind::Const(Value::Oid(collation.oid)), type_for(collation.oid))
+    Expr::new(ExprKind::Const(Value::Oid(collation.oid)), collation_to_type(collation.oid))
 }
 
 /// The rewriting of one operation, whose inputs have the common collation `inputs`.
@@ -78,7 +81,7 @@ impl CollatedOperation<'_> {
         let (mut is_operand, mut error) = (false, Some(error));
         expr.each_mut(0, &mut |operand, _| {
             if let Some(error) = error.take_if(|_| is_operand && (operand.as_const().is_none() || !has_variable)) {
-                replace(operand, |inner| failing(inner, &error));
+                replace(operand, |inner| error_expr(inner, &error));
             }
             std::mem::replace(&mut is_operand, true)
         });
@@ -97,40 +100,42 @@ impl CollatedOperation<'_> {
             _ if self.inputs.is_irrelevant() => return Ok(()),
             // Of equal values, GREATEST and LEAST return the first.
             ExprKind::MinMax { greatest, args, .. }
-                if key_type(type_oid) == oid::BYTEA && merging(self.inputs.collator()).is_some() =>
+                if key_type(type_oid) == oid::BYTEA && nondeterministic_collator(self.inputs.collator()).is_some() =>
             {
                 let function = if *greatest { runtime::GREATEST } else { runtime::LEAST };
                 let call =
-                    self.inputs.collator().map(|collator| collator.call(function, std::mem::take(args), type_oid));
+                    self.inputs.collator().map(|collator| collator.make_call(function, std::mem::take(args), type_oid));
                 call.into_iter().for_each(|call| expr.kind = call.kind);
                 return Ok(());
             }
             ExprKind::MinMax { args, .. } => &mut args[..],
-            ExprKind::Agg(call) if keeps_extreme(call.oid) => {
+            ExprKind::Agg(call) if is_min_max_aggregate(call.oid) => {
                 let count = call.nargs;
                 &mut call.args[..count]
             }
-            ExprKind::Window(call) if keeps_extreme(call.oid) => &mut call.args[..],
-            ExprKind::Func(call) if is_extreme(call.oid) => &mut call.args[..],
-            ExprKind::Agg(call) => return self.aggregate(call),
+            ExprKind::Window(call) if is_min_max_aggregate(call.oid) => &mut call.args[..],
+            ExprKind::Func(call) if is_greatest_or_least(call.oid) => &mut call.args[..],
+            ExprKind::Agg(call) => return self.rewrite_aggregate(call),
             ExprKind::Window(call) => {
-                call.args.extend(self.of_aggregate(call.oid).map(collation_argument));
+                call.args.extend(self.aggregate_collation(call.oid).map(collation_argument));
                 return Ok(());
             }
-            ExprKind::Func(call) => return self.call(call),
+            ExprKind::Func(call) => return self.rewrite_call(call),
             ExprKind::Distinct { equal: function, args, .. } | ExprKind::ScalarArrayOp { func: function, args, .. } => {
-                if object_of(*function).is_some() && !extensions::is_native(*function) && self.has_other_order() {
+                if object_of(*function).is_some() && !extensions::is_native(*function) && self.has_non_default_order() {
                     return Err(not_yet("a user-defined operator in this place under another collation"));
                 }
                 self.check_pattern(*function)?;
-                return self.comparison(function, args).map(drop);
+                return self.rewrite_comparison(function, args).map(drop);
             }
             ExprKind::NullIf { args, .. } => {
-                match merging(self.collator("string comparison")?) {
+                match nondeterministic_collator(self.collator("string comparison")?) {
                     Some(_) if is_row(type_oid) => {
                         return Err(not_yet("NULLIF of rows with a nondeterministic collation"));
                     }
-                    Some(collator) => expr.kind = collator.call(runtime::NULL_IF, std::mem::take(args), type_oid).kind,
+                    Some(collator) => {
+                        expr.kind = collator.make_call(runtime::NULL_IF, std::mem::take(args), type_oid).kind
+                    }
                     None => {}
                 }
                 return Ok(());
@@ -143,7 +148,7 @@ impl CollatedOperation<'_> {
         }
         let wrap = |function: u32, inner: Expr| {
             let result_type = inner.ty;
-            collator.call(function, vec![inner], result_type)
+            collator.make_call(function, vec![inner], result_type)
         };
         compared.iter_mut().for_each(|input| replace(input, |inner| wrap(PREFIX_FUNCTION, inner)));
         replace(expr, |inner| wrap(runtime::UNPREFIXED, Expr { typmod: -1, ..inner }));
@@ -151,22 +156,22 @@ impl CollatedOperation<'_> {
     }
 
     /// Returns true if the inputs have a collation that orders texts otherwise than the database's.
-    fn has_other_order(&self) -> bool {
+    fn has_non_default_order(&self) -> bool {
         self.inputs.collation().is_some_and(|collation| collation.collator != self.names.collations.default.collator)
     }
 
     /// Returns the collation to pass to the functions of an aggregate, if it is user-defined and needs one.
-    fn of_aggregate(&self, function: u32) -> Option<Collation> {
+    fn aggregate_collation(&self, function: u32) -> Option<Collation> {
         let row = object_of(function).and_then(|_| builtin::aggregate(function))?;
-        let is_routine = |function_oid: u32| string_body_parameters(function_oid, self.names).is_some();
+        let is_routine = |function_oid: u32| string_body_arity(function_oid, self.names).is_some();
         self.inputs
             .collation()
-            .filter(|_| self.has_other_order() && (is_routine(row.transfn) || is_routine(row.finalfn)))
+            .filter(|_| self.has_non_default_order() && (is_routine(row.transfn) || is_routine(row.finalfn)))
     }
 
     /// Passes the collation on to a user-defined aggregate, as an extra argument after the declared ones.
-    fn aggregate(&self, call: &mut Aggref) -> Result<()> {
-        let Some(collation) = self.of_aggregate(call.oid) else { return Ok(()) };
+    fn rewrite_aggregate(&self, call: &mut Aggref) -> Result<()> {
+        let Some(collation) = self.aggregate_collation(call.oid) else { return Ok(()) };
         if call.kind != b'n' {
             return Err(not_yet("a user-defined ordered-set aggregate under another collation"));
         }
@@ -180,21 +185,25 @@ impl CollatedOperation<'_> {
     /// Returns the collator of the inputs. Fails with 42P22 if their collations conflict.
     fn collator(&self, purpose: &str) -> Result<Option<Collator>> {
         match self.inputs.is_conflict() {
-            true => Err(runtime::indeterminate(format!("could not determine which collation to use for {purpose}"))),
+            true => {
+                Err(runtime::indeterminate_error(format!("could not determine which collation to use for {purpose}")))
+            }
             false => Ok(self.inputs.collator()),
         }
     }
 
     /// Makes a comparison operator compare the keys of its operands, if it needs them. Returns the oid of the new
     /// operator if `function` has changed.
-    fn comparison(&self, function: &mut u32, operands: &mut [Expr]) -> Result<Option<u32>> {
+    fn rewrite_comparison(&self, function: &mut u32, operands: &mut [Expr]) -> Result<Option<u32>> {
         let Some(operator) = Operator::of_function(*function) else { return Ok(None) };
         let collator = match operator.strategy {
             None => None,
-            Some(Strategy::Equal | Strategy::NotEqual) => merging(self.collator("string comparison")?),
+            Some(Strategy::Equal | Strategy::NotEqual) => {
+                nondeterministic_collator(self.collator("string comparison")?)
+            }
             Some(_) => self.collator("string comparison")?,
         };
-        if !collator.is_some_and(|collator| self.compare_keys(collator, operands)) {
+        if !collator.is_some_and(|collator| self.replace_with_keys(collator, operands)) {
             return Ok(None);
         }
         let of_bytes = builtin::operators_named(operator.name()).find(|row| [row.left, row.right] == [oid::BYTEA; 2]);
@@ -205,7 +214,7 @@ impl CollatedOperation<'_> {
 
     /// Replaces the operands that contain texts with their keys. Returns true if the first one is a `bytea` then,
     /// rather than an array or a row.
-    fn compare_keys(&self, collator: Collator, operands: &mut [Expr]) -> bool {
+    fn replace_with_keys(&self, collator: Collator, operands: &mut [Expr]) -> bool {
         let has_texts =
             |type_oid: u32| self.names.type_collation(type_oid).is_some() || key_type(type_oid) != oid::BYTEA;
         for operand in operands.iter_mut().filter(|operand| has_texts(operand.ty)) {
@@ -218,10 +227,10 @@ impl CollatedOperation<'_> {
     /// PostgreSQL 15.
     fn check_pattern(&self, function: u32) -> Result<()> {
         let operator = Operator::of_function(function).map_or("", Operator::name);
-        let (purpose, kind) = match (operator, built_in(function)) {
+        let (purpose, kind) = match (operator, builtin_name(function)) {
             ("~~" | "!~~", _) | (_, "like" | "notlike") => ("LIKE", "LIKE"),
             ("~~*" | "!~~*", _) => ("ILIKE", "ILIKE"),
-            _ if regex_locale::takes_pattern(overrides::original(function))
+            _ if regex_locale::takes_pattern(overrides::original_oid(function))
                 || matches!(operator, "~" | "!~" | "~*" | "!~*") =>
             {
                 ("regular expression", "regular expressions")
@@ -229,35 +238,37 @@ impl CollatedOperation<'_> {
             (_, name) if SUBSTRING_SEARCHES.contains(&name) => ("string comparison", "substring searches"),
             _ => return Ok(()),
         };
-        if self.inputs.is_conflict() && kind == "LIKE" || merging(self.collator(purpose)?).is_none() {
+        if self.inputs.is_conflict() && kind == "LIKE" || nondeterministic_collator(self.collator(purpose)?).is_none() {
             return Ok(());
         }
         let message = format!("nondeterministic collations are not supported for {kind}");
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
 
-    fn call(&self, call: &mut Func) -> Result<()> {
-        if let Some(count) = string_body_parameters(call.oid, self.names) {
-            return self.pass_on(call, count);
+    fn rewrite_call(&self, call: &mut Func) -> Result<()> {
+        if let Some(count) = string_body_arity(call.oid, self.names) {
+            return self.add_collation_argument(call, count);
         }
-        self.check_pattern(overrides::matching_operator(call).unwrap_or(call.oid))?;
-        if let Some(operator) = self.comparison(&mut call.oid, &mut call.args)? {
+        self.check_pattern(overrides::array_match_function(call).unwrap_or(call.oid))?;
+        if let Some(operator) = self.rewrite_comparison(&mut call.oid, &mut call.args)? {
             call.form = FuncForm::Operator(operator);
         }
-        match built_in(call.oid) {
+        match builtin_name(call.oid) {
             name if COMPARISONS.contains(&name) || SEARCHES.contains(&name) || name == "width_bucket" => {
                 let collator = self.collator("string comparison")?;
-                let collator = if SEARCHES.contains(&name) { merging(collator) } else { collator };
-                if collator.is_some_and(|collator| self.compare_keys(collator, &mut call.args))
+                let collator = if SEARCHES.contains(&name) { nondeterministic_collator(collator) } else { collator };
+                if collator.is_some_and(|collator| self.replace_with_keys(collator, &mut call.args))
                     && COMPARISONS.contains(&name)
                 {
                     call.oid = BYTEA_COMPARE;
                 }
             }
-            name @ ("array_remove" | "array_replace") if merging(self.collator("string comparison")?).is_some() => {
+            name @ ("array_remove" | "array_replace")
+                if nondeterministic_collator(self.collator("string comparison")?).is_some() =>
+            {
                 return Err(not_yet(&format!("{name} under a nondeterministic collation")));
             }
-            name if name.starts_with("hash") && merging(self.inputs.collator()).is_some() => {
+            name if name.starts_with("hash") && nondeterministic_collator(self.inputs.collator()).is_some() => {
                 return Err(not_yet(&format!("{name} under a nondeterministic collation")));
             }
             name @ ("lower" | "upper" | "initcap") => _ = self.collator(&format!("{name}() function"))?,
@@ -267,11 +278,11 @@ impl CollatedOperation<'_> {
             return Ok(());
         };
         let own_cases = collation.collator.filter(|candidate| match overrides::changes_case(call) {
-            true => candidate.has_own_cases(),
+            true => candidate.has_special_casing(),
             false => candidate.is_icu() && has_pattern(call, regex_locale::may_have_class),
         });
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
-        if let Some(argument) = ascii.or(own_cases.map(Collator::argument))
+        if let Some(argument) = ascii.or(own_cases.map(Collator::to_argument))
             && written_arguments(call).len() == call.args.len()
         {
             // As an operator, the call could be replaced with that of its negator, which would ignore the argument.
@@ -283,7 +294,7 @@ impl CollatedOperation<'_> {
 
     /// Passes the collation on to a function with `count` parameters. The extra argument follows the declared
     /// ones, so that a column definition list stays last.
-    fn pass_on(&self, call: &mut Func, count: usize) -> Result<()> {
+    fn add_collation_argument(&self, call: &mut Func, count: usize) -> Result<()> {
         let Some(collation) = self.inputs.collation().filter(|candidate| candidate.oid != DEFAULT) else {
             return Ok(());
         };

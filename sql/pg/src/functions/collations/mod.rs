@@ -35,11 +35,11 @@ const COLLATION_FOR: u32 = 3162;
 const PREDEFINED_TYPES: u32 = 3_070_000_000;
 const USER_TYPES: u32 = 3_080_000_000;
 
-fn type_for(collation: u32) -> u32 {
+fn collation_to_type(collation: u32) -> u32 {
     object_of(collation).map_or(PREDEFINED_TYPES + collation, |id| USER_TYPES + id)
 }
 
-fn collation_in(type_oid: u32) -> Option<u32> {
+fn type_to_collation(type_oid: u32) -> Option<u32> {
     match type_oid {
         PREDEFINED_TYPES..USER_TYPES => Some(type_oid - PREDEFINED_TYPES),
         USER_TYPES.. if !oids::is_system(type_oid) => Some(oids::oid_of_relation(type_oid - USER_TYPES)),
@@ -47,10 +47,10 @@ fn collation_in(type_oid: u32) -> Option<u32> {
     }
 }
 
-/// For a call of a user-defined function, returns the argument types without the one that [`put_in`] added, and the oid
+/// For a call of a user-defined function, returns the argument types without the one that [`apply_to_query`] added, and the oid
 /// of the collation that it stands for.
-pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], Option<u32>) {
-    match types.get(declared).copied().and_then(collation_in) {
+pub(crate) fn split_routine_collation(declared: usize, types: &[u32]) -> (&[u32], Option<u32>) {
+    match types.get(declared).copied().and_then(type_to_collation) {
         Some(collation) => (&types[..declared], Some(collation)),
         None => (types, None),
     }
@@ -58,7 +58,7 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], Option<u32>
 
 /// Returns true if values of this type are the extra argument by which a user-defined function learns its collation.
 pub(crate) fn is_collation_type(type_oid: u32) -> bool {
-    collation_in(type_oid).is_some()
+    type_to_collation(type_oid).is_some()
 }
 
 /// The rules for the cases and classes of letters under which a built-in function runs.
@@ -73,12 +73,12 @@ pub(crate) enum CharacterRules {
 }
 
 impl CharacterRules {
-    /// Returns the rules that the last argument of a built-in function names, if [`put_in`] has added it.
-    fn of_argument(function: u32, last: Option<&Value>) -> Self {
+    /// Returns the rules that the last argument of a built-in function names, if [`apply_to_query`] has added it.
+    fn from_argument(function: u32, last: Option<&Value>) -> Self {
         match last {
             Some(Value::Oid(C)) if overrides::uses_collation(function) => CharacterRules::Ascii,
             Some(id @ Value::Int8(_)) if overrides::uses_collation(function) => {
-                Collator::of_argument(id).map_or(CharacterRules::Unicode, CharacterRules::Of)
+                Collator::from_argument(id).map_or(CharacterRules::Unicode, CharacterRules::Of)
             }
             _ => CharacterRules::Unicode,
         }
@@ -86,14 +86,14 @@ impl CharacterRules {
 }
 
 /// Splits the arguments of a built-in function into those that the user wrote, and the rules for letters.
-pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], CharacterRules) {
-    let cases = CharacterRules::of_argument(function, arguments.last());
+pub(crate) fn split_character_rules(function: u32, arguments: &[Value]) -> (&[Value], CharacterRules) {
+    let cases = CharacterRules::from_argument(function, arguments.last());
     (&arguments[..arguments.len() - usize::from(cases != CharacterRules::Unicode)], cases)
 }
 
 /// Returns true if the last argument of a call names rules for letters that make no difference for ASCII texts.
-pub(crate) fn ignores_cases_for_ascii(call: &Func) -> bool {
-    match CharacterRules::of_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
+pub(crate) fn is_ascii_neutral(call: &Func) -> bool {
+    match CharacterRules::from_argument(call.oid, call.args.last().and_then(Expr::as_const)) {
         CharacterRules::Unicode => false,
         CharacterRules::Ascii => true,
         CharacterRules::Of(_) if has_pattern(call, regex_locale::may_differ_in_ascii) => false,
@@ -103,21 +103,21 @@ pub(crate) fn ignores_cases_for_ascii(call: &Func) -> bool {
 
 /// Returns true if a call matches a regular expression that passes `test`, or that is no constant.
 fn has_pattern(call: &Func, test: fn(&str) -> bool) -> bool {
-    regex_locale::takes_pattern(overrides::matching_operator(call).unwrap_or(overrides::original(call.oid)))
+    regex_locale::takes_pattern(overrides::array_match_function(call).unwrap_or(overrides::original_oid(call.oid)))
         && call.args.get(1).and_then(Expr::as_const).and_then(Value::as_str).is_none_or(test)
 }
 
 /// Returns the arguments of a call without the one that names a collation.
 pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let Some((last, rest)) = call.args.split_last() else { return &[] };
-    let is_added = collation_in(last.ty).is_some()
-        || (overrides::is_own(call.oid) && runtime::body(overrides::original(call.oid)).is_some())
-        || CharacterRules::of_argument(call.oid, last.as_const()) != CharacterRules::Unicode;
+    let is_added = type_to_collation(last.ty).is_some()
+        || (overrides::is_override(call.oid) && runtime::implementation(overrides::original_oid(call.oid)).is_some())
+        || CharacterRules::from_argument(call.oid, last.as_const()) != CharacterRules::Unicode;
     if is_added { rest } else { &call.args }
 }
 
 /// If `expr` only converts a value to or from the form in which its collation compares it, returns that value.
-pub(crate) fn shown_operand(expr: &Expr) -> Option<&Expr> {
+pub(crate) fn uncollated_operand(expr: &Expr) -> Option<&Expr> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let conversions = [KEY_FUNCTION, PREFIX_FUNCTION, runtime::UNPREFIXED].map(|offset| OWN_FUNCTIONS + offset);
     call.args.first().filter(|_| conversions.contains(&call.oid))
@@ -141,13 +141,13 @@ pub(crate) fn mark_parameters(query: &mut Query, collation: u32) {
 
 /// Returns true if a statement needs its collations derived although its catalog has none in particular. The type
 /// `name` has the collation "C", which matters to some functions.
-fn is_affected(query: &Query, names: &AnalyzerCatalog) -> bool {
+fn needs_derivation(query: &Query, names: &AnalyzerCatalog) -> bool {
     let mut is_affected = |expr: &Expr, _| {
         let ExprKind::Func(call) = &expr.kind else { return None };
         (runtime::is_marker(call.oid)
             || call.oid == COLLATION_FOR
             || overrides::uses_collation(call.oid)
-            || lower::string_body_parameters(call.oid, names).is_some())
+            || lower::string_body_arity(call.oid, names).is_some())
         .then_some(())
     };
     let mut found = false;
@@ -162,40 +162,40 @@ fn is_affected(query: &Query, names: &AnalyzerCatalog) -> bool {
 /// which is nothing if all follow their types.
 ///
 /// Fails with 42704 for an unknown collation, and with 42P21 or 42P22 for conflicting ones.
-pub(crate) fn put_in(
+pub(crate) fn apply_to_query(
     query: &mut Query,
     names: &AnalyzerCatalog,
     env: &dyn Env,
     schemas: impl FnOnce() -> Vec<String>,
 ) -> Result<Vec<ExprCollation>> {
-    if !names.has_collations() && !is_affected(query, names) {
+    if !names.has_collations() && !needs_derivation(query, names) {
         return Ok(Vec::new());
     }
-    CollationPass::new(names, Some(env), &schemas()).query(query)
+    CollationPass::new(names, Some(env), &schemas()).visit_query(query)
 }
 
 /// Applies the collations of a stored expression that may read the old and the new row of the table with this oid.
-/// Returns what is known about the order of its values. Errors are as for [`put_in`].
-pub(crate) fn put_into_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<ExprCollation> {
-    CollationPass::new(names, None, &[]).over_table(expr, table)
+/// Returns what is known about the order of its values. Errors are as for [`apply_to_query`].
+pub(crate) fn apply_to_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<ExprCollation> {
+    CollationPass::new(names, None, &[]).derive_for_table(expr, table)
 }
 
 /// Returns the collator of the values of a type, unless something else gives them a collation. The types of `names`
 /// must be registered on this thread.
 pub(crate) fn collator_of_type(type_oid: u32, names: &AnalyzerCatalog) -> Option<Collator> {
-    CollationPass::new(names, None, &[]).of_type(type_oid).collator()
+    CollationPass::new(names, None, &[]).type_collation(type_oid).collator()
 }
 
 /// Applies the collations of a CHECK constraint of a domain whose values have the collation `collation`. An error is
 /// put off until the constraint is checked.
-pub(crate) fn put_into_check(check: &mut Expr, collation: Option<Collation>, names: &AnalyzerCatalog) {
-    if let Err(error) = CollationPass::new(names, None, &[]).over_value(check, collation) {
-        *check = failing(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
+pub(crate) fn apply_to_domain_check(check: &mut Expr, collation: Option<Collation>, names: &AnalyzerCatalog) {
+    if let Err(error) = CollationPass::new(names, None, &[]).derive_for_domain(check, collation) {
+        *check = error_expr(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
     }
 }
 
 /// Builds an expression of the operand's type that fails with the message of `error` unless the operand is NULL.
-fn failing(operand: Expr, error: &Error) -> Expr {
+fn error_expr(operand: Expr, error: &Error) -> Expr {
     let is_conflict = error.state() == SqlState::INDETERMINATE_COLLATION;
     let (function, type_oid) = (if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL }, operand.ty);
     let args = vec![operand, Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT)];
@@ -203,8 +203,9 @@ fn failing(operand: Expr, error: &Error) -> Expr {
 }
 
 /// Returns the name of a built-in function, or of the one that FlareDB's function replaces. Empty for any other.
-fn built_in(function: u32) -> &'static str {
-    let function = Some(overrides::original(function)).filter(|original| *original < rupg_catalog::FIRST_NORMAL_OID);
+fn builtin_name(function: u32) -> &'static str {
+    let function =
+        Some(overrides::original_oid(function)).filter(|original| *original < rupg_catalog::FIRST_NORMAL_OID);
     function.and_then(builtin::proc_by_oid).map_or("", |row| row.name)
 }
 
@@ -214,6 +215,6 @@ fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
 }
 
 /// Returns the collator if different texts can be equal under it.
-fn merging(collator: Option<Collator>) -> Option<Collator> {
+fn nondeterministic_collator(collator: Option<Collator>) -> Option<Collator> {
     collator.filter(|candidate| !candidate.is_deterministic())
 }

@@ -6,13 +6,13 @@ use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Value, oid};
 
 use crate::{
-    collation::{Collator, KEY_FUNCTION, PREFIX_FUNCTION, TextForm},
+    collation::{Collator, KEY_FUNCTION, PREFIX_FUNCTION, TextComparison},
     extensions::base_type,
     oids::{OWN_FUNCTIONS, PG_CATALOG},
     parse::{collate, json_subscripts},
 };
 
-/// The made-up `pg_proc.oid` of the function that computes [`Collator::unprefixed`].
+/// The made-up `pg_proc.oid` of the function that computes [`Collator::strip_key_prefixes`].
 pub(super) const UNPREFIXED: u32 = KEY_FUNCTION + 2;
 /// The made-up oid of the marker that stands for a COLLATE clause. It returns its first argument.
 pub(super) const MARKER: u32 = KEY_FUNCTION + 3;
@@ -33,15 +33,15 @@ type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
 const FUNCTIONS: [(u32, &str, Implementation); 10] = [
-    (KEY_FUNCTION, "collation_key", |call, all| unary(call, all, Collator::keyed)),
-    (PREFIX_FUNCTION, "with_sort_key", |call, all| unary(call, all, Collator::prefixed)),
-    (UNPREFIXED, "without_sort_key", |call, all| unary(call, all, Collator::unprefixed)),
+    (KEY_FUNCTION, "collation_key", |call, all| call_unary(call, all, Collator::to_sort_key_value)),
+    (PREFIX_FUNCTION, "with_sort_key", |call, all| call_unary(call, all, Collator::add_key_prefixes)),
+    (UNPREFIXED, "without_sort_key", |call, all| call_unary(call, all, Collator::strip_key_prefixes)),
     (MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
     (NULL_IF, "nullif", null_if),
-    (GREATEST, "greatest", |call, all| extreme(call, all, <[u8]>::gt)),
-    (LEAST, "least", |call, all| extreme(call, all, <[u8]>::lt)),
-    (REFUSAL, "refusal", |_, all| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message(all)))),
-    (CONFLICT, "collation_conflict", |_, all| Err(indeterminate(message(all)))),
+    (GREATEST, "greatest", |call, all| greatest_or_least(call, all, <[u8]>::gt)),
+    (LEAST, "least", |call, all| greatest_or_least(call, all, <[u8]>::lt)),
+    (REFUSAL, "refusal", |_, all| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message_argument(all)))),
+    (CONFLICT, "collation_conflict", |_, all| Err(indeterminate_error(message_argument(all)))),
     (UNTYPED_MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
 ];
 
@@ -51,7 +51,7 @@ pub(crate) fn is_marker(function: u32) -> bool {
 }
 
 /// Returns the implementation of the function with this made-up oid.
-pub(crate) fn body(function: u32) -> Option<Implementation> {
+pub(crate) fn implementation(function: u32) -> Option<Implementation> {
     FUNCTIONS.get(function.checked_sub(KEY_FUNCTION)? as usize).map(|(_, _, body)| *body)
 }
 
@@ -59,17 +59,17 @@ pub(crate) fn body(function: u32) -> Option<Implementation> {
 pub(crate) fn fast_path(function: u32, type_oid: u32) -> Option<FastImplementation> {
     match (function.checked_sub(OWN_FUNCTIONS)?, type_oid) {
         (KEY_FUNCTION, oid::TEXT | oid::VARCHAR) => {
-            Some(|text, id, _| Some(Value::Bytea(Collator::of_argument(id)?.key(text.as_str()?))))
+            Some(|text, id, _| Some(Value::Bytea(Collator::from_argument(id)?.key(text.as_str()?))))
         }
         (PREFIX_FUNCTION, oid::TEXT | oid::VARCHAR) => {
-            Some(|text, id, _| Some(Collator::of_argument(id)?.prefixed(text, TextForm::Plain)))
+            Some(|text, id, _| Some(Collator::from_argument(id)?.add_key_prefixes(text, TextComparison::Plain)))
         }
         _ => None,
     }
 }
 
 /// Returns the `pg_proc` rows of the functions, with `offset` added to their oids. Only the markers are in a schema.
-pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
+pub(crate) fn proc_rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     FUNCTIONS.into_iter().map(move |(function, name, _)| ProcRow {
         oid: offset + function,
         name,
@@ -82,48 +82,57 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
             UNTYPED_MARKER => &[oid::ANY, oid::TEXT, oid::BOOL],
             _ => &[oid::ANYCOMPATIBLE, oid::TEXT],
         },
-        ..json_subscripts::row(offset, lang)
+        ..json_subscripts::proc_row(offset, lang)
     })
 }
 
 /// Returns the error 42P22 with this message.
-pub(crate) fn indeterminate(message: impl Into<String>) -> Error {
+pub(crate) fn indeterminate_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::INDETERMINATE_COLLATION, message.into())
         .with_hint("Use the COLLATE clause to set the collation explicitly.")
 }
 
-fn message(arguments: &[Value]) -> &str {
+fn message_argument(arguments: &[Value]) -> &str {
     arguments.last().and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Returns how the texts in the values of a type are compared.
-pub(crate) fn text_form(type_oid: u32) -> TextForm {
-    if base_type::within(type_oid).is_some() { TextForm::Caseless } else { TextForm::of(type_oid) }
+pub(crate) fn text_form(type_oid: u32) -> TextComparison {
+    if base_type::find_through_arrays(type_oid).is_some() {
+        TextComparison::Caseless
+    } else {
+        TextComparison::for_type(type_oid)
+    }
 }
 
-fn form(call: &Call<'_>) -> TextForm {
-    call.args.first().copied().map_or(TextForm::Plain, text_form)
+fn argument_text_form(call: &Call<'_>) -> TextComparison {
+    call.args.first().copied().map_or(TextComparison::Plain, text_form)
 }
 
-fn collator(arguments: &[Value]) -> Result<Collator> {
-    arguments.last().and_then(Collator::of_argument).ok_or_else(|| Error::internal("a call without its collator"))
+fn collator_argument(arguments: &[Value]) -> Result<Collator> {
+    arguments.last().and_then(Collator::from_argument).ok_or_else(|| Error::internal("a call without its collator"))
 }
 
-fn unary(call: &Call<'_>, arguments: &[Value], compute: fn(Collator, &Value, TextForm) -> Value) -> Result<Value> {
-    Ok(compute(collator(arguments)?, arguments.first().unwrap_or(&Value::Null), form(call)))
+fn call_unary(
+    call: &Call<'_>,
+    arguments: &[Value],
+    compute: fn(Collator, &Value, TextComparison) -> Value,
+) -> Result<Value> {
+    Ok(compute(collator_argument(arguments)?, arguments.first().unwrap_or(&Value::Null), argument_text_form(call)))
 }
 
 fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ([left, right, _], collator) = (arguments, collator(arguments)?) else { return Ok(Value::Null) };
-    let is_equal = collator.keyed(left, form(call)) == collator.keyed(right, form(call));
+    let ([left, right, _], collator) = (arguments, collator_argument(arguments)?) else { return Ok(Value::Null) };
+    let is_equal = collator.to_sort_key_value(left, argument_text_form(call))
+        == collator.to_sort_key_value(right, argument_text_form(call));
     Ok(if is_equal { Value::Null } else { left.clone() })
 }
 
 /// Returns the first of the texts that no other one `beats`.
-fn extreme(call: &Call<'_>, arguments: &[Value], beats: fn(&[u8], &[u8]) -> bool) -> Result<Value> {
-    let (collator, mut best) = (collator(arguments)?, None::<(Vec<u8>, &Value)>);
+fn greatest_or_least(call: &Call<'_>, arguments: &[Value], beats: fn(&[u8], &[u8]) -> bool) -> Result<Value> {
+    let (collator, mut best) = (collator_argument(arguments)?, None::<(Vec<u8>, &Value)>);
     for value in &arguments[..arguments.len() - 1] {
-        if let Value::Bytea(key) = collator.keyed(value, form(call))
+        if let Value::Bytea(key) = collator.to_sort_key_value(value, argument_text_form(call))
             && best.as_ref().is_none_or(|(best_key, _)| beats(&key, best_key))
         {
             best = Some((key, value));

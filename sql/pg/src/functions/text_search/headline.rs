@@ -10,7 +10,7 @@ use rupg_analyze::tsdict;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Lexeme, QueryItem, Value, json_escape, jsonb_in, limit_position, oid};
 
-use super::{MATCH, Search, built_in, json_parts};
+use super::{MATCH, TextSearchCall, call_builtin, json_parts};
 use crate::compat::text_search;
 
 /// The parser's token types `blank` and `tag`.
@@ -29,8 +29,8 @@ struct Options {
     short_word: i64,
     max_fragments: i64,
     highlights_all: bool,
-    start: String,
-    stop: String,
+    start_sel: String,
+    stop_sel: String,
     delimiter: String,
 }
 
@@ -42,8 +42,8 @@ impl Options {
             short_word: 3,
             max_fragments: 0,
             highlights_all: false,
-            start: "<b>".to_owned(),
-            stop: "</b>".to_owned(),
+            start_sel: "<b>".to_owned(),
+            stop_sel: "</b>".to_owned(),
             delimiter: " ... ".to_owned(),
         };
         let invalid = |message: &str| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -63,14 +63,17 @@ impl Options {
                     let truths = ["1", "on", "true", "t", "y", "yes"];
                     options.highlights_all = truths.iter().any(|word| value.eq_ignore_ascii_case(word));
                 }
-                "startsel" => options.start = value,
-                "stopsel" => options.stop = value,
+                "startsel" => options.start_sel = value,
+                "stopsel" => options.stop_sel = value,
                 "fragmentdelimiter" => options.delimiter = value,
                 _ => return invalid(&format!("unrecognized headline parameter: \"{name}\"")),
             }
         }
-        let marks =
-            [("StartSel", &options.start), ("StopSel", &options.stop), ("FragmentDelimiter", &options.delimiter)];
+        let marks = [
+            ("StartSel", &options.start_sel),
+            ("StopSel", &options.stop_sel),
+            ("FragmentDelimiter", &options.delimiter),
+        ];
         match () {
             _ if let Some((name, _)) = marks.iter().find(|(_, mark)| i16::try_from(mark.len()).is_err()) => {
                 invalid(&format!("value for \"{name}\" is too long"))
@@ -92,7 +95,7 @@ struct Token {
     kind: i32,
     position: u16,
     /// The index in the query of the operand that the token matches.
-    operand: Option<usize>,
+    matched_operand: Option<usize>,
     /// The token is listed for a further operand, and is not shown again.
     is_repetition: bool,
 }
@@ -100,8 +103,8 @@ struct Token {
 /// A possible excerpt under MaxFragments.
 struct Fragment {
     tokens: Range<usize>,
-    words: i64,
-    hits: usize,
+    word_count: i64,
+    hit_count: usize,
 }
 
 /// The tokens of a document, from which excerpts are chosen.
@@ -111,46 +114,46 @@ struct Document<'a> {
 }
 
 /// Returns the lexeme that stands for one operand of a query, and for no other.
-fn label(operand: usize) -> String {
+fn operand_lexeme(operand: usize) -> String {
     format!("{operand:010}")
 }
 
 impl Document<'_> {
     /// Returns 1 if the token counts as a word, and else 0.
-    fn words(&self, at: usize) -> i64 {
+    fn word_count_at(&self, at: usize) -> i64 {
         let kind = self.tokens[at].kind;
         i64::from(!matches!(kind, BLANK | TAG) && !COMPOUNDS.contains(&kind))
     }
 
     fn is_hit(&self, at: usize) -> bool {
-        self.tokens[at].operand.is_some() && !self.tokens[at].is_repetition
+        self.tokens[at].matched_operand.is_some() && !self.tokens[at].is_repetition
     }
 
-    fn hits(&self, tokens: Range<usize>) -> usize {
+    fn count_hits(&self, tokens: Range<usize>) -> usize {
         tokens.filter(|at| self.is_hit(*at)).count()
     }
 
     fn is_good_end(&self, at: usize) -> bool {
         let token = &self.tokens[at];
         let is_long = token.text.len() as i64 > self.options.short_word;
-        self.is_hit(at) || (self.words(at) > 0 && is_long && !POOR_ENDS.contains(&token.kind))
+        self.is_hit(at) || (self.word_count_at(at) > 0 && is_long && !POOR_ENDS.contains(&token.kind))
     }
 
     /// Returns the end of the longest start of `tokens` that stops at its word number `most`, and its number of words.
     fn take_words(&self, tokens: Range<usize>, most: i64) -> (usize, i64) {
         let (mut end, mut words) = (tokens.start, 0);
         while end < tokens.end && words < most {
-            words += self.words(end);
+            words += self.word_count_at(end);
             end += 1;
         }
         (end, words)
     }
 
     /// Returns the covers. `holds` tests the query on a `tsvector` of the operands' labels.
-    fn covers(&self, holds: &dyn Fn(Value) -> Result<bool>) -> Result<Vec<Range<usize>>> {
+    fn find_covers(&self, holds: &dyn Fn(Value) -> Result<bool>) -> Result<Vec<Range<usize>>> {
         let longest = (self.options.max_words * 10).max(100).saturating_mul(self.options.max_fragments.max(1));
         let matches =
-            Vec::from_iter(self.tokens.iter().enumerate().filter_map(|(at, token)| Some((at, token.operand?))));
+            Vec::from_iter(self.tokens.iter().enumerate().filter_map(|(at, token)| Some((at, token.matched_operand?))));
         let mut covers = Vec::new();
         for (skipped, (start, _)) in matches.iter().enumerate() {
             let mut positions = BTreeMap::<usize, Vec<u16>>::new();
@@ -158,7 +161,8 @@ impl Document<'_> {
                 let operand_positions = positions.entry(*operand).or_default();
                 operand_positions.push(self.tokens[*at].position);
                 operand_positions.dedup();
-                let lexemes = positions.iter().map(|(at, all)| Lexeme { word: label(*at), positions: all.clone() });
+                let lexemes =
+                    positions.iter().map(|(at, all)| Lexeme { word: operand_lexeme(*at), positions: all.clone() });
                 if holds(Value::TsVector(lexemes.collect()))? {
                     covers.push(*start..at + 1);
                     break;
@@ -176,7 +180,7 @@ impl Document<'_> {
             // PostgreSQL examines the token behind the cut first.
             let mut last = end.min(cover.end - 1);
             while words > min_words && last > 0 && !self.is_good_end(last) {
-                words -= self.words(last);
+                words -= self.word_count_at(last);
                 (end, last) = (last, last - 1);
             }
             return start..end;
@@ -184,13 +188,13 @@ impl Document<'_> {
         let is_complete =
             |edge: usize, words: i64| words >= max_words || (words >= min_words && self.is_good_end(edge));
         while end < self.tokens.len() && !is_complete(end - 1, words) {
-            words += self.words(end);
+            words += self.word_count_at(end);
             end += 1;
         }
         let is_short = words < min_words;
         while is_short && start > 0 && !is_complete(start, words) {
             start -= 1;
-            words += self.words(start);
+            words += self.word_count_at(start);
         }
         start..end
     }
@@ -198,13 +202,13 @@ impl Document<'_> {
     /// Returns the best single excerpt: one with its whole cover, with the most hits, and with a good end.
     fn best_excerpt(&self, covers: &[Range<usize>]) -> Option<Range<usize>> {
         let rank = |(cover, fragment): &(&Range<usize>, Range<usize>)| {
-            Reverse((fragment.end >= cover.end, self.hits(fragment.clone()), self.is_good_end(fragment.end - 1)))
+            Reverse((fragment.end >= cover.end, self.count_hits(fragment.clone()), self.is_good_end(fragment.end - 1)))
         };
         covers.iter().map(|cover| (cover, self.excerpt(cover))).min_by_key(rank).map(|(_, excerpt)| excerpt)
     }
 
     /// Splits a cover into fragments of at most MaxWords that begin and end with hits.
-    fn split(&self, cover: &Range<usize>, fragments: &mut Vec<Fragment>) {
+    fn split_cover(&self, cover: &Range<usize>, fragments: &mut Vec<Fragment>) {
         let (mut next, last) = (cover.start, cover.end - 1);
         while next <= last {
             let start = (next..last).find(|at| self.is_hit(*at)).unwrap_or(last);
@@ -212,27 +216,32 @@ impl Document<'_> {
             let mut end = last;
             if cut < last {
                 end = (start..=cut).rfind(|at| self.is_hit(*at)).unwrap_or(start);
-                words -= (end + 1..=cut).map(|at| self.words(at)).sum::<i64>();
+                words -= (end + 1..=cut).map(|at| self.word_count_at(at)).sum::<i64>();
             }
-            fragments.push(Fragment { tokens: start..end + 1, words, hits: self.hits(start..cut) });
+            fragments.push(Fragment {
+                tokens: start..end + 1,
+                word_count: words,
+                hit_count: self.count_hits(start..cut),
+            });
             next = end + 1;
         }
     }
 
     /// Widens a fragment on both sides, up to MaxWords and up to the tokens that are shown already.
     fn widen(&self, fragment: Fragment, is_shown: &[bool]) -> Range<usize> {
-        let (Range { mut start, mut end }, room) = (fragment.tokens.clone(), self.options.max_words - fragment.words);
+        let (Range { mut start, mut end }, room) =
+            (fragment.tokens.clone(), self.options.max_words - fragment.word_count);
         let mut added = 0;
         while start > 0 && added < room / 2 && !is_shown[start - 1] {
             start -= 1;
-            added += self.words(start);
+            added += self.word_count_at(start);
         }
         while start < fragment.tokens.start && !self.is_good_end(start) {
-            added -= self.words(start);
+            added -= self.word_count_at(start);
             start += 1;
         }
         while end < self.tokens.len() && added < room && !is_shown[end] {
-            added += self.words(end);
+            added += self.word_count_at(end);
             end += 1;
         }
         while end > fragment.tokens.end && !self.is_good_end(end - 1) {
@@ -242,7 +251,7 @@ impl Document<'_> {
     }
 
     /// Returns for each token whether the headline shows it.
-    fn select(&self, covers: &[Range<usize>]) -> Vec<bool> {
+    fn select_tokens(&self, covers: &[Range<usize>]) -> Vec<bool> {
         let mut is_shown = vec![false; self.tokens.len()];
         let show = |is_shown: &mut [bool], tokens: Range<usize>| {
             tokens.for_each(|at| is_shown[at] = !self.tokens[at].is_repetition);
@@ -251,10 +260,11 @@ impl Document<'_> {
         match self.options.max_fragments {
             0 if self.options.highlights_all => return vec![true; self.tokens.len()],
             0 => self.best_excerpt(covers).into_iter().for_each(|excerpt| show(&mut is_shown, excerpt)),
-            _ => covers.iter().for_each(|cover| self.split(cover, &mut fragments)),
+            _ => covers.iter().for_each(|cover| self.split_cover(cover, &mut fragments)),
         }
         for _ in 0..self.options.max_fragments {
-            let best = (0..fragments.len()).min_by_key(|at| (Reverse(fragments[*at].hits), fragments[*at].words));
+            let best =
+                (0..fragments.len()).min_by_key(|at| (Reverse(fragments[*at].hit_count), fragments[*at].word_count));
             let Some(best) = best else { break };
             let chosen = self.widen(fragments.remove(best), &is_shown);
             fragments.retain(|other| other.tokens.end <= chosen.start || other.tokens.start >= chosen.end);
@@ -276,15 +286,15 @@ impl Document<'_> {
             match token.kind {
                 kind if !is_shown || COMPOUNDS.contains(&kind) => {}
                 TAG if !self.options.highlights_all => text.push(' '),
-                _ if token.operand.is_none() => text += &token.text,
-                _ => text.extend([self.options.start.as_str(), &token.text, &self.options.stop]),
+                _ if token.matched_operand.is_none() => text += &token.text,
+                _ => text.extend([self.options.start_sel.as_str(), &token.text, &self.options.stop_sel]),
             }
         }
         text
     }
 }
 
-impl Search<'_> {
+impl TextSearchCall<'_> {
     /// Implements `ts_headline` for the arguments behind the configuration. `result` is the type of the document.
     pub(super) fn headline(&self, arguments: &[Value], result: u32) -> Result<Value> {
         let [Value::Text(document), Value::TsQuery(query), options @ ..] = arguments else {
@@ -313,24 +323,24 @@ impl Search<'_> {
                 _ => false,
             });
             let (position, operand) = (limit_position(count), operands.next());
-            let token = Token { text, kind, position, operand, is_repetition: false };
-            let repeat = |at: usize| Token { operand: Some(at), is_repetition: true, ..token.clone() };
+            let token = Token { text, kind, position, matched_operand: operand, is_repetition: false };
+            let repeat = |at: usize| Token { matched_operand: Some(at), is_repetition: true, ..token.clone() };
             let repetitions = Vec::from_iter(operands.map(repeat));
             tokens.extend(std::iter::once(token).chain(repetitions));
         }
         let labelled = query.iter().enumerate().map(|(at, item)| match item {
-            QueryItem::Operand { .. } => QueryItem::Operand { word: label(at), weight: 0, prefix: false },
+            QueryItem::Operand { .. } => QueryItem::Operand { word: operand_lexeme(at), weight: 0, prefix: false },
             operator => operator.clone(),
         });
         let labelled = Value::TsQuery(labelled.collect());
         let holds = |vector: Value| -> Result<bool> {
             self.call.session.interrupted()?;
-            Ok(built_in(MATCH, self.call, &[vector, labelled.clone()])? == Value::Bool(true))
+            Ok(call_builtin(MATCH, self.call, &[vector, labelled.clone()])? == Value::Bool(true))
         };
         let document = Document { tokens, options };
         let is_whole = options.highlights_all && options.max_fragments == 0;
-        let covers = if is_whole { Vec::new() } else { document.covers(&holds)? };
-        Ok(document.render(&document.select(&covers)))
+        let covers = if is_whole { Vec::new() } else { document.find_covers(&holds)? };
+        Ok(document.render(&document.select_tokens(&covers)))
     }
 }
 

@@ -32,15 +32,16 @@ const PARSER: u32 = 3722;
 /// `pg_ts_config.oid` of `simple`.
 const SIMPLE: u32 = 3748;
 
-/// Runs a function for which [`text_search::input_of`] returns a value, with any configuration or dictionary.
+/// Runs a function for which [`text_search::input_kind`] returns a value, with any configuration or dictionary.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (catalog, is_headline) =
-        (call.session.catalog(), text_search::input_of(function) == Some(TextSearchInput::Headline));
-    let has_filters = catalog.is_some_and(|catalog| catalog.ts_dictionaries().any(unaccent::is_dictionary));
+        (call.session.catalog(), text_search::input_kind(function) == Some(TextSearchInput::Headline));
+    let has_filters = catalog.is_some_and(|catalog| catalog.ts_dictionaries().any(unaccent::is_unaccent_dictionary));
     let Some(row) = builtin::proc_by_oid(function).filter(|_| has_filters || is_headline) else {
         return text_search::call(function, call, arguments);
     };
-    let is_filter = |oid: u32| catalog.and_then(|all| all.ts_dictionary(oid)).is_some_and(unaccent::is_dictionary);
+    let is_filter =
+        |oid: u32| catalog.and_then(|all| all.ts_dictionary(oid)).is_some_and(unaccent::is_unaccent_dictionary);
     let is_given = row.argtypes.first() == Some(&oid::REGCONFIG);
     let configuration = match arguments {
         [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
@@ -51,13 +52,13 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         }
         _ if function == LEXIZE => None,
         [first, ..] if is_given => first.as_oid(),
-        _ => built_in(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
+        _ => call_builtin(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
     };
     let mappings = configuration.map(|oid| tsdict::mappings(catalog, oid)).unwrap_or_default();
     if !is_headline && !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
         return text_search::call(function, call, arguments);
     }
-    let mut search = Search { call, dictionaries: BTreeMap::new() };
+    let mut search = TextSearchCall { call, dictionaries: BTreeMap::new() };
     for mapping in mappings {
         let stemmer = if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(catalog, mapping.dict)?) };
         search.dictionaries.entry(mapping.token).or_default().push(stemmer);
@@ -65,19 +66,19 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if is_headline {
         return search.headline(arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype);
     }
-    text_search::with_folded(function, call, arguments, &|arguments| {
+    text_search::call_with_folded_case(function, call, arguments, &|arguments| {
         search.run(row.name, arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype)
     })
 }
 
-fn built_in(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?(
         call, arguments,
     )
 }
 
 /// Calls the form of the function `name` that takes a configuration, with the configuration `simple`.
-fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn call_with_simple_config(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let document = call.args.iter().find(|argument_type| **argument_type != oid::REGCONFIG);
     let form = builtin::procs_named(name).find(|row| {
         (row.argtypes.len(), row.argtypes.first(), row.rettype) == (arguments.len() + 1, Some(&oid::REGCONFIG), result)
@@ -86,52 +87,52 @@ fn with_simple(name: &str, result: u32, call: &Call<'_>, arguments: &[Value]) ->
                     .filter(|argument_type| matches!(**argument_type, oid::JSON | oid::JSONB))
                     .or(Some(&oid::TEXT))
     });
-    built_in(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
+    call_builtin(form.map_or(0, |row| row.oid), call, &[&[Value::Oid(SIMPLE)][..], arguments].concat())
 }
 
 /// One call of a text search function, with its configuration.
-struct Search<'a> {
+struct TextSearchCall<'a> {
     call: &'a Call<'a>,
     /// The dictionaries of each token type, in order. `None` stands for `unaccent`.
     dictionaries: BTreeMap<i32, Vec<Option<Dictionary>>>,
 }
 
-impl Search<'_> {
+impl TextSearchCall<'_> {
     /// Runs the function `name` on the arguments that follow the configuration. `result` is its result type.
     fn run(&self, name: &str, arguments: &[Value], result: u32) -> Result<Value> {
         let text = arguments.first().and_then(Value::as_str).unwrap_or_default();
         match (name, arguments) {
-            ("to_tsquery", _) => self.query(text, TsQueryMode::Standard, TSQUERY_PHRASE),
-            ("plainto_tsquery", _) => self.query(text, TsQueryMode::Plain, TSQUERY_AND),
-            ("phraseto_tsquery", _) => self.query(text, TsQueryMode::Plain, TSQUERY_PHRASE),
-            ("websearch_to_tsquery", _) => self.query(text, TsQueryMode::Web, TSQUERY_PHRASE),
-            ("to_tsvector", _) => self.vector(&self.parts(text, &["string"])?),
+            ("to_tsquery", _) => self.to_tsquery(text, TsQueryMode::Standard, TSQUERY_PHRASE),
+            ("plainto_tsquery", _) => self.to_tsquery(text, TsQueryMode::Plain, TSQUERY_AND),
+            ("phraseto_tsquery", _) => self.to_tsquery(text, TsQueryMode::Plain, TSQUERY_PHRASE),
+            ("websearch_to_tsquery", _) => self.to_tsquery(text, TsQueryMode::Web, TSQUERY_PHRASE),
+            ("to_tsvector", _) => self.to_tsvector(&self.document_texts(text, &["string"])?),
             ("json_to_tsvector" | "jsonb_to_tsvector", [_, filter]) => {
                 // Let the rupg library validate the filter.
-                with_simple(name, result, self.call, &[Value::text("null"), filter.clone()])?;
+                call_with_simple_config(name, result, self.call, &[Value::text("null"), filter.clone()])?;
                 let kinds = json_parts(&filter.as_str().unwrap_or_default().to_ascii_lowercase(), &["string"])?;
-                self.vector(&self.parts(text, &Vec::from_iter(kinds.iter().map(String::as_str)))?)
+                self.to_tsvector(&self.document_texts(text, &Vec::from_iter(kinds.iter().map(String::as_str)))?)
             }
             ("ts_match_tq" | "ts_match_tt", [_, query]) => {
                 let query = match query {
-                    Value::Text(words) => self.query(words, TsQueryMode::Plain, TSQUERY_AND)?,
+                    Value::Text(words) => self.to_tsquery(words, TsQueryMode::Plain, TSQUERY_AND)?,
                     other => other.clone(),
                 };
-                built_in(MATCH, self.call, &[self.vector(&[text.to_owned()])?, query])
+                call_builtin(MATCH, self.call, &[self.to_tsvector(&[text.to_owned()])?, query])
             }
             _ => Err(Error::internal(format!("the function {name} has unexpected arguments"))),
         }
     }
 
     /// Returns the texts of a document: itself, or for JSON its keys and values of these kinds.
-    fn parts(&self, document: &str, kinds: &[&str]) -> Result<Vec<String>> {
+    fn document_texts(&self, document: &str, kinds: &[&str]) -> Result<Vec<String>> {
         let is_json = self.call.args.iter().any(|argument_type| matches!(*argument_type, oid::JSON | oid::JSONB));
         if is_json { json_parts(document, kinds) } else { Ok(vec![document.to_owned()]) }
     }
 
     /// Returns the type and the text of each token of a text. Tokens that are too long are left out, with a notice.
     fn tokens(&self, text: &str) -> Result<Vec<(i32, String)>> {
-        let mut tokens = text_search::split(PARSE, self.call, &Value::Oid(PARSER), text)?;
+        let mut tokens = text_search::parse_tokens(PARSE, self.call, &Value::Oid(PARSER), text)?;
         for _ in tokens.extract_if(.., |(_, token)| token.len() > TSVECTOR_MAX_WORD) {
             let notice = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed");
             let detail = format!("Words longer than {TSVECTOR_MAX_WORD} characters are ignored.");
@@ -155,15 +156,15 @@ impl Search<'_> {
     }
 
     /// Returns the normal form of each word of a text that takes a position; `None` for a stop word.
-    fn words(&self, text: &str) -> Result<Vec<Option<String>>> {
+    fn lexemes(&self, text: &str) -> Result<Vec<Option<String>>> {
         Ok(self.tokens(text)?.iter().filter_map(|(kind, token)| self.lexize(*kind, token)).collect())
     }
 
     /// Builds the `tsvector` of some texts. A position is skipped between two texts, so that no phrase spans them.
-    fn vector(&self, parts: &[String]) -> Result<Value> {
+    fn to_tsvector(&self, parts: &[String]) -> Result<Value> {
         let (mut all, mut position) = (BTreeMap::<String, Vec<u16>>::new(), 0_i32);
         for part in parts {
-            let words = self.words(part)?;
+            let words = self.lexemes(part)?;
             let gap = i32::from(words.iter().any(Option::is_some));
             for word in words {
                 position = position.saturating_add(1);
@@ -187,14 +188,14 @@ impl Search<'_> {
     }
 
     /// Parses a query. The words of one operand are joined by the operator `between`.
-    fn query(&self, text: &str, mode: TsQueryMode, between: u8) -> Result<Value> {
+    fn to_tsquery(&self, text: &str, mode: TsQueryMode, between: u8) -> Result<Value> {
         let mut failure = None;
         let mut operand = |push: &mut TsQueryPush<'_>,
                            operand: &str,
                            weight: u8,
                            prefix: bool|
          -> std::result::Result<(), TypeError> {
-            let words = self.words(operand).map_err(|error| failure = Some(error)).unwrap_or_default();
+            let words = self.lexemes(operand).map_err(|error| failure = Some(error)).unwrap_or_default();
             // Only the stop words between two lexemes count, for the distance of a phrase.
             let mut lexemes = Vec::from_iter(words.into_iter().skip_while(Option::is_none));
             while lexemes.pop_if(|lexeme| lexeme.is_none()).is_some() {}

@@ -9,7 +9,7 @@ use crate::{functions::interrupt, parse::parsed::not_yet};
 
 /// The type of a node (XPath 1.0, section 5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum NodeKind {
     #[default]
     Root,
     Element,
@@ -19,10 +19,10 @@ pub(super) enum Kind {
     Instruction,
 }
 
-/// One node. Nodes refer to each other by their positions in [`Tree::nodes`].
+/// One node. Nodes refer to each other by their positions in [`XmlDocument::nodes`].
 #[derive(Default)]
-pub(super) struct Item {
-    pub kind: Kind,
+pub(super) struct XmlNode {
+    pub kind: NodeKind,
     pub parent: Option<usize>,
     /// The position after the node's last descendant.
     pub end: usize,
@@ -35,10 +35,10 @@ pub(super) struct Item {
     /// The node is a text that was written as one or more adjacent CDATA sections.
     is_cdata: bool,
     /// The prefixes and URIs that an element declares. The prefix of the default namespace is empty.
-    declarations: Vec<(String, String)>,
+    namespaces: Vec<(String, String)>,
 }
 
-impl Item {
+impl XmlNode {
     /// Returns the name's prefix, which may be empty, and its local part.
     pub fn name_parts(&self) -> (&str, &str) {
         self.name.split_once(':').unwrap_or(("", &self.name))
@@ -46,8 +46,8 @@ impl Item {
 }
 
 /// A parsed document.
-pub(super) struct Tree {
-    pub nodes: Vec<Item>,
+pub(super) struct XmlDocument {
+    pub nodes: Vec<XmlNode>,
     /// The warnings about relative namespace URIs, in the words of libxml2.
     pub warnings: Vec<String>,
     has_doctype: bool,
@@ -55,18 +55,18 @@ pub(super) struct Tree {
 
 /// A document's text with a processing instruction in place of each run of CDATA sections. The parser would merge the
 /// sections with the text around them, while PostgreSQL keeps them as nodes.
-struct MarkedSource {
+struct CdataMaskedSource {
     text: String,
     /// The content of each run, by the byte offset of its processing instruction in `text`.
-    sections: BTreeMap<usize, String>,
+    cdata_sections: BTreeMap<usize, String>,
 }
 
-impl MarkedSource {
+impl CdataMaskedSource {
     /// Marks the sections of a well-formed document whose root element begins at the byte offset `root`. Fails with
     /// 0A000 for a reference to an entity of the DTD, which PostgreSQL does not expand into nodes.
     fn new(document: &str, root: usize) -> Result<Self> {
         let (prolog, mut rest) = document.split_at(root);
-        let mut source = MarkedSource { text: prolog.to_owned(), sections: BTreeMap::new() };
+        let mut source = CdataMaskedSource { text: prolog.to_owned(), cdata_sections: BTreeMap::new() };
         while let Some(at) = rest.find(['<', '&']) {
             source.text.push_str(&rest[..at]);
             rest = &rest[at..];
@@ -76,7 +76,7 @@ impl MarkedSource {
                 rest = after;
             }
             if let Some(content) = content {
-                source.sections.insert(source.text.len(), content);
+                source.cdata_sections.insert(source.text.len(), content);
                 source.text.push_str("<?cdata?>");
                 continue;
             }
@@ -118,16 +118,16 @@ fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String>
     ))
 }
 
-impl Tree {
+impl XmlDocument {
     /// The position of the root node.
     pub const ROOT: usize = 0;
     /// An estimate of the bytes of memory that one byte of a document takes while it is parsed.
     const MEMORY_FACTOR: usize = 32;
 
     /// Fails with 2200M unless `text` is a well-formed document. That check also limits the depth of its elements.
-    pub fn parse(text: &str) -> Result<Tree> {
+    pub fn parse(text: &str) -> Result<XmlDocument> {
         let invalid = || Error::new(SqlState::INVALID_XML_DOCUMENT, "could not parse XML document");
-        interrupt::reserve(text.len().saturating_mul(Self::MEMORY_FACTOR))?;
+        interrupt::check_allocation(text.len().saturating_mul(Self::MEMORY_FACTOR))?;
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
         let options = || ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
         let malformed = |error: roxmltree::Error| invalid().with_detail(error.to_string());
@@ -135,30 +135,32 @@ impl Tree {
             true => Document::parse_with_options(text, options()).map_err(malformed)?.root_element().range().start,
             false => text.len(),
         };
-        let source = MarkedSource::new(text, root)?;
+        let source = CdataMaskedSource::new(text, root)?;
         let document = Document::parse_with_options(&source.text, options()).map_err(malformed)?;
         let mut tree =
-            Tree { nodes: Vec::new(), warnings: Vec::new(), has_doctype: text[..root].contains("<!DOCTYPE") };
+            XmlDocument { nodes: Vec::new(), warnings: Vec::new(), has_doctype: text[..root].contains("<!DOCTYPE") };
         tree.push(document.root(), None, &source);
-        match tree.nodes.iter().flat_map(|item| &item.declarations).find(|(_, uri)| !is_uri(uri)).cloned() {
+        match tree.nodes.iter().flat_map(|item| &item.namespaces).find(|(_, uri)| !is_uri(uri)).cloned() {
             Some((_, uri)) => Err(invalid().with_detail(format!("The namespace '{uri}' is not a valid URI."))),
             None => Ok(tree),
         }
     }
 
-    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &MarkedSource) {
+    fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &CdataMaskedSource) {
         let (at, text, source) = (self.nodes.len(), node.text().unwrap_or_default(), marked.text.as_str());
-        let section = marked.sections.get(&node.range().start).filter(|_| node.is_pi());
+        let section = marked.cdata_sections.get(&node.range().start).filter(|_| node.is_pi());
         let (kind, name, value) = match (node.node_type(), node.pi()) {
-            _ if let Some(content) = section => (Kind::Text, "", content.as_str()),
-            (_, Some(instruction)) => (Kind::Instruction, instruction.target, instruction.value.unwrap_or_default()),
+            _ if let Some(content) = section => (NodeKind::Text, "", content.as_str()),
+            (_, Some(instruction)) => {
+                (NodeKind::Instruction, instruction.target, instruction.value.unwrap_or_default())
+            }
             (NodeType::Element, _) => {
                 let tag = source.get(node.range().start + 1..).unwrap_or_default();
-                (Kind::Element, tag.split([' ', '\t', '\r', '\n', '/', '>']).next().unwrap_or_default(), "")
+                (NodeKind::Element, tag.split([' ', '\t', '\r', '\n', '/', '>']).next().unwrap_or_default(), "")
             }
-            (NodeType::Text, _) => (Kind::Text, "", text),
-            (NodeType::Comment, _) => (Kind::Comment, "", text),
-            _ => (Kind::Root, "", ""),
+            (NodeType::Text, _) => (NodeKind::Text, "", text),
+            (NodeType::Comment, _) => (NodeKind::Comment, "", text),
+            _ => (NodeKind::Root, "", ""),
         };
         let is_new = |namespace: &&roxmltree::Namespace<'_>| {
             node.parent().and_then(|parent| parent.lookup_namespace_uri(namespace.name())) != Some(namespace.uri())
@@ -171,17 +173,17 @@ impl Tree {
             declarations.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
         self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
         let (name, value, is_cdata) = (name.to_owned(), value.to_owned(), section.is_some());
-        self.nodes.push(Item { kind, parent, end: 0, name, namespace, value, is_cdata, declarations });
+        self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, namespaces: declarations });
         for attribute in node.attributes() {
-            self.nodes.push(Item {
-                kind: Kind::Attribute,
+            self.nodes.push(XmlNode {
+                kind: NodeKind::Attribute,
                 parent: Some(at),
                 end: self.nodes.len() + 1,
                 name: source.get(attribute.range_qname()).unwrap_or(attribute.name()).into(),
                 namespace: attribute.namespace().unwrap_or_default().into(),
                 value: attribute.value().into(),
                 is_cdata: false,
-                declarations: Vec::new(),
+                namespaces: Vec::new(),
             });
         }
         node.children().for_each(|child| self.push(child, Some(at), marked));
@@ -202,7 +204,7 @@ impl Tree {
     /// Returns a node's string-value.
     pub fn string(&self, node: usize) -> String {
         let item = &self.nodes[node];
-        let texts = self.nodes[node + 1..item.end].iter().filter(|inner| inner.kind == Kind::Text);
+        let texts = self.nodes[node + 1..item.end].iter().filter(|inner| inner.kind == NodeKind::Text);
         std::iter::once(item).chain(texts).map(|node| node.value.as_str()).collect()
     }
 
@@ -211,14 +213,13 @@ impl Tree {
         if node == Self::ROOT && self.has_doctype {
             return Err(not_yet("the root of a document with a DTD as the result of XPath"));
         }
-        if matches!(self.nodes[node].kind, Kind::Attribute | Kind::Text) && !self.nodes[node].is_cdata {
+        if matches!(self.nodes[node].kind, NodeKind::Attribute | NodeKind::Text) && !self.nodes[node].is_cdata {
             return Ok(rupg_types::escape_xml(&self.nodes[node].value));
         }
         let mut inherited = Vec::new();
         for at in node..self.nodes[node].end {
             let used = (self.nodes[at].name_parts().0, self.nodes[at].namespace.as_str());
-            let mut declared =
-                self.upwards(at).take_while(|up| *up >= node).flat_map(|up| &self.nodes[up].declarations);
+            let mut declared = self.upwards(at).take_while(|up| *up >= node).flat_map(|up| &self.nodes[up].namespaces);
             if !used.1.is_empty()
                 && used.0 != "xml"
                 && !inherited.contains(&used)
@@ -229,12 +230,12 @@ impl Tree {
         }
         let mut out = String::new();
         self.write(node, &inherited, &mut out);
-        interrupt::reserve(out.len())?;
+        interrupt::check_allocation(out.len())?;
         Ok(out)
     }
 
     fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
-        let Item { kind, name, value, is_cdata, declarations, .. } = &self.nodes[node];
+        let XmlNode { kind, name, value, is_cdata, namespaces: declarations, .. } = &self.nodes[node];
         let escaped = |text: &str| rupg_types::escape_xml(text).replace("&#x0d;", "&#13;");
         let attribute = |name: &str, value: &str| {
             let value = escaped(value).replace('"', "&quot;").replace('\n', "&#10;").replace('\t', "&#9;");
@@ -243,23 +244,23 @@ impl Tree {
             format!(" {name}=\"{}\"", String::from_iter(value.chars().map(ascii)))
         };
         match kind {
-            Kind::Root => self.members(node).for_each(|child| {
+            NodeKind::Root => self.members(node).for_each(|child| {
                 self.write(child, &[], out);
                 out.push('\n');
             }),
-            Kind::Attribute => out.push_str(&attribute(name, value)),
-            Kind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
-            Kind::Text => out.push_str(&escaped(value)),
-            Kind::Comment => _ = write!(out, "<!--{value}-->"),
-            Kind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),
-            Kind::Element => {
+            NodeKind::Attribute => out.push_str(&attribute(name, value)),
+            NodeKind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
+            NodeKind::Text => out.push_str(&escaped(value)),
+            NodeKind::Comment => _ = write!(out, "<!--{value}-->"),
+            NodeKind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),
+            NodeKind::Element => {
                 _ = write!(out, "<{name}");
                 let declared_pairs = declarations.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
                 for (prefix, uri) in declared_pairs.chain(inherited.iter().copied()) {
                     out.push_str(&attribute(format!("xmlns:{prefix}").trim_end_matches(':'), uri));
                 }
                 let (attributes, children): (Vec<_>, Vec<_>) =
-                    self.members(node).partition(|at| self.nodes[*at].kind == Kind::Attribute);
+                    self.members(node).partition(|at| self.nodes[*at].kind == NodeKind::Attribute);
                 attributes.iter().for_each(|at| self.write(*at, &[], out));
                 if children.is_empty() {
                     return out.push_str("/>");

@@ -3,70 +3,70 @@
 use rupg_common::Result;
 
 use super::{
-    document::{Kind, Tree},
-    library::{Focus, Object},
+    document::{NodeKind, XmlDocument},
+    library::{XPathContext, XPathValue},
     syntax::{Axis, Expr, Step},
 };
 use crate::functions::interrupt;
 
-impl Focus<'_> {
+impl XPathContext<'_> {
     /// Evaluates an expression. Fails with 22000 for an operand of the wrong type or an unknown function.
-    pub(super) fn evaluate(self, expr: &Expr) -> Result<Object> {
+    pub(super) fn evaluate(self, expr: &Expr) -> Result<XPathValue> {
         Ok(match expr {
-            Expr::Literal(text) => Object::String(text.clone()),
-            Expr::Number(number) => Object::Number(*number),
-            Expr::Root => Object::Nodes(vec![Tree::ROOT]),
-            Expr::ContextNode => Object::Nodes(vec![self.node]),
+            Expr::Literal(text) => XPathValue::String(text.clone()),
+            Expr::Number(number) => XPathValue::Number(*number),
+            Expr::Root => XPathValue::Nodes(vec![XmlDocument::ROOT]),
+            Expr::ContextNode => XPathValue::Nodes(vec![self.node]),
             Expr::Call(name, arguments) => {
                 self.call(name, &arguments.iter().map(|argument| self.evaluate(argument)).collect::<Result<Vec<_>>>()?)?
             }
             Expr::Chain(first, others) => {
-                let apply = |left, (operator, right): &(&str, Expr)| self.apply(left, operator, right);
+                let apply = |left, (operator, right): &(&str, Expr)| self.apply_operator(left, operator, right);
                 others.iter().try_fold(self.evaluate(first)?, apply)?
             }
             Expr::Filter(inner, predicates) if predicates.is_empty() => self.evaluate(inner)?,
             Expr::Filter(inner, predicates) => {
-                Object::Nodes(self.filter(self.evaluate(inner)?.nodes()?.to_vec(), predicates)?)
+                XPathValue::Nodes(self.filter(self.evaluate(inner)?.nodes()?.to_vec(), predicates)?)
             }
             Expr::Path(start, steps) => {
                 let start = self.evaluate(start)?.nodes()?.to_vec();
-                Object::Nodes(steps.iter().try_fold(start, |nodes, step| self.step(&nodes, step))?)
+                XPathValue::Nodes(steps.iter().try_fold(start, |nodes, step| self.evaluate_step(&nodes, step))?)
             }
         })
     }
 
-    fn apply(self, left: Object, operator: &str, right: &Expr) -> Result<Object> {
+    fn apply_operator(self, left: XPathValue, operator: &str, right: &Expr) -> Result<XPathValue> {
         if matches!(operator, "or" | "and") {
             let decides = left.boolean() == (operator == "or");
-            return Ok(Object::Boolean(if decides { left.boolean() } else { self.evaluate(right)?.boolean() }));
+            return Ok(XPathValue::Boolean(if decides { left.boolean() } else { self.evaluate(right)?.boolean() }));
         }
         let right = self.evaluate(right)?;
         let arithmetic =
-            |compute: fn(f64, f64) -> f64| Object::Number(compute(left.number(self.tree), right.number(self.tree)));
+            |compute: fn(f64, f64) -> f64| XPathValue::Number(compute(left.number(self.tree), right.number(self.tree)));
         Ok(match operator {
-            "|" => Object::Nodes(in_document_order([left.nodes()?, right.nodes()?].concat())),
+            "|" => XPathValue::Nodes(in_document_order([left.nodes()?, right.nodes()?].concat())),
             "+" => arithmetic(|a, b| a + b),
             "-" => arithmetic(|a, b| a - b),
             "*" => arithmetic(|a, b| a * b),
             "div" => arithmetic(|a, b| a / b),
             "mod" => arithmetic(|a, b| a % b),
-            _ => Object::Boolean(self.compare(&left, operator, &right)?),
+            _ => XPathValue::Boolean(self.compare(&left, operator, &right)?),
         })
     }
 
     /// Compares two objects. A node-set passes if one of its nodes does, unless the other object is a boolean.
-    fn compare(self, left: &Object, operator: &str, right: &Object) -> Result<bool> {
-        let has_boolean = [left, right].iter().any(|operand| matches!(operand, Object::Boolean(_)));
-        let scalars = |object: &Object| match object {
-            Object::Nodes(_) if has_boolean => vec![Object::Boolean(object.boolean())],
-            Object::Nodes(nodes) => nodes.iter().map(|node| Object::String(self.tree.string(*node))).collect(),
+    fn compare(self, left: &XPathValue, operator: &str, right: &XPathValue) -> Result<bool> {
+        let has_boolean = [left, right].iter().any(|operand| matches!(operand, XPathValue::Boolean(_)));
+        let scalars = |object: &XPathValue| match object {
+            XPathValue::Nodes(_) if has_boolean => vec![XPathValue::Boolean(object.boolean())],
+            XPathValue::Nodes(nodes) => nodes.iter().map(|node| XPathValue::String(self.tree.string(*node))).collect(),
             other => vec![other.clone()],
         };
-        let passes = |left: &Object, right: &Object| {
+        let passes = |left: &XPathValue, right: &XPathValue| {
             let (a, b) = (left.number(self.tree), right.number(self.tree));
             let is_equal = || match (left, right) {
                 _ if has_boolean => left.boolean() == right.boolean(),
-                (Object::String(left), Object::String(right)) => left == right,
+                (XPathValue::String(left), XPathValue::String(right)) => left == right,
                 _ => a == b,
             };
             match operator {
@@ -80,7 +80,7 @@ impl Focus<'_> {
         };
         let rights = scalars(right);
         for left in scalars(left) {
-            interrupt::reserve(0)?;
+            interrupt::check_allocation(0)?;
             if rights.iter().any(|right| passes(&left, right)) {
                 return Ok(true);
             }
@@ -93,8 +93,8 @@ impl Focus<'_> {
         for predicate in predicates {
             let size = nodes.len();
             for (position, node) in (1..).zip(std::mem::take(&mut nodes)) {
-                let passes = match (Focus { node, position, size, ..self }).evaluate(predicate)? {
-                    Object::Number(number) => number == position as f64,
+                let passes = match (XPathContext { node, position, size, ..self }).evaluate(predicate)? {
+                    XPathValue::Number(number) => number == position as f64,
                     other => other.boolean(),
                 };
                 nodes.extend(passes.then_some(node));
@@ -103,7 +103,7 @@ impl Focus<'_> {
         Ok(nodes)
     }
 
-    fn step(self, from: &[usize], Step { axis, test, predicates }: &Step) -> Result<Vec<usize>> {
+    fn evaluate_step(self, from: &[usize], Step { axis, test, predicates }: &Step) -> Result<Vec<usize>> {
         let passes = |at: &usize| {
             let item = &self.tree.nodes[*at];
             test.kind.is_none_or(|kind| kind == item.kind)
@@ -112,7 +112,7 @@ impl Focus<'_> {
         };
         let mut found = Vec::new();
         for node in from {
-            interrupt::reserve(0)?;
+            interrupt::check_allocation(0)?;
             found.extend(
                 self.filter(axis_nodes(self.tree, *axis, *node).into_iter().filter(passes).collect(), predicates)?,
             );
@@ -132,8 +132,8 @@ fn in_document_order(mut nodes: Vec<usize>) -> Vec<usize> {
 }
 
 /// Returns the nodes on an axis, nearest to `node` first.
-fn axis_nodes(tree: &Tree, axis: Axis, node: usize) -> Vec<usize> {
-    let is_content = |at: &usize| tree.nodes[*at].kind != Kind::Attribute;
+fn axis_nodes(tree: &XmlDocument, axis: Axis, node: usize) -> Vec<usize> {
+    let is_content = |at: &usize| tree.nodes[*at].kind != NodeKind::Attribute;
     let (parent, end) = (tree.nodes[node].parent, tree.nodes[node].end);
     let siblings =
         || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);

@@ -3,8 +3,8 @@
 use rupg_common::Result;
 
 use super::{
-    document::{Item, Kind, Tree},
-    syntax::invalid,
+    document::{NodeKind, XmlDocument, XmlNode},
+    syntax::invalid_path_error,
 };
 use crate::parse::parsed::not_yet;
 
@@ -12,8 +12,8 @@ const WHITE_SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 /// The value of an expression.
 #[derive(Clone)]
-pub(super) enum Object {
-    /// Positions in [`Tree::nodes`], ascending.
+pub(super) enum XPathValue {
+    /// Positions in [`XmlDocument::nodes`], ascending.
     Nodes(Vec<usize>),
     Boolean(bool),
     Number(f64),
@@ -22,46 +22,50 @@ pub(super) enum Object {
 
 /// The node at which an expression is evaluated, and its place in the list that a predicate filters.
 #[derive(Clone, Copy)]
-pub(super) struct Focus<'a> {
-    pub tree: &'a Tree,
+pub(super) struct XPathContext<'a> {
+    pub tree: &'a XmlDocument,
     pub node: usize,
     /// Counted from 1.
     pub position: usize,
     pub size: usize,
 }
 
-impl Object {
+impl XPathValue {
     /// Fails with 22000 for another type, because nothing converts to a node-set.
     pub fn nodes(&self) -> Result<&[usize]> {
-        if let Object::Nodes(nodes) = self { Ok(nodes) } else { Err(invalid("An operand must be a node-set.")) }
+        if let XPathValue::Nodes(nodes) = self {
+            Ok(nodes)
+        } else {
+            Err(invalid_path_error("An operand must be a node-set."))
+        }
     }
 
     pub fn boolean(&self) -> bool {
         match self {
-            Object::Nodes(nodes) => !nodes.is_empty(),
-            Object::Boolean(truth) => *truth,
-            Object::Number(number) => *number != 0.0 && !number.is_nan(),
-            Object::String(text) => !text.is_empty(),
+            XPathValue::Nodes(nodes) => !nodes.is_empty(),
+            XPathValue::Boolean(truth) => *truth,
+            XPathValue::Number(number) => *number != 0.0 && !number.is_nan(),
+            XPathValue::String(text) => !text.is_empty(),
         }
     }
 
-    pub fn number(&self, tree: &Tree) -> f64 {
+    pub fn number(&self, tree: &XmlDocument) -> f64 {
         match self {
-            Object::Boolean(truth) => u8::from(*truth).into(),
-            Object::Number(number) => *number,
-            Object::String(text) => parse_number(text),
-            Object::Nodes(_) => parse_number(&self.string(tree)),
+            XPathValue::Boolean(truth) => u8::from(*truth).into(),
+            XPathValue::Number(number) => *number,
+            XPathValue::String(text) => parse_number(text),
+            XPathValue::Nodes(_) => parse_number(&self.string(tree)),
         }
     }
 
-    pub fn string(&self, tree: &Tree) -> String {
+    pub fn string(&self, tree: &XmlDocument) -> String {
         match self {
-            Object::Nodes(nodes) => nodes.first().map(|node| tree.string(*node)).unwrap_or_default(),
-            Object::Boolean(truth) => truth.to_string(),
-            Object::Number(number) if number.is_infinite() => number.to_string().replace("inf", "Infinity"),
+            XPathValue::Nodes(nodes) => nodes.first().map(|node| tree.string(*node)).unwrap_or_default(),
+            XPathValue::Boolean(truth) => truth.to_string(),
+            XPathValue::Number(number) if number.is_infinite() => number.to_string().replace("inf", "Infinity"),
             // libxml2, which PostgreSQL uses, prints 15 significant digits. The sum drops the sign of -0.
-            Object::Number(number) => (format!("{number:.14e}").parse().unwrap_or(*number) + 0.0).to_string(),
-            Object::String(text) => text.clone(),
+            XPathValue::Number(number) => (format!("{number:.14e}").parse().unwrap_or(*number) + 0.0).to_string(),
+            XPathValue::String(text) => text.clone(),
         }
     }
 }
@@ -79,63 +83,69 @@ fn round(number: f64) -> f64 {
     if number - number.floor() >= 0.5 { number.ceil() } else { number.floor() }
 }
 
-impl Focus<'_> {
+impl XPathContext<'_> {
     /// Calls a function. Fails with 22000 if none has this name and number of arguments.
-    pub(super) fn call(self, name: &str, arguments: &[Object]) -> Result<Object> {
-        let (tree, here) = (self.tree, Object::Nodes(vec![self.node]));
+    pub(super) fn call(self, name: &str, arguments: &[XPathValue]) -> Result<XPathValue> {
+        let (tree, here) = (self.tree, XPathValue::Nodes(vec![self.node]));
         // The argument of the functions that default to the context node.
         let subject = arguments.first().unwrap_or(&here);
         let text = |at: usize| arguments[at].string(tree);
         let number = |at: usize| arguments[at].number(tree);
-        let name_part = |part: fn(&Item) -> &str| {
+        let name_part = |part: fn(&XmlNode) -> &str| {
             subject
                 .nodes()
-                .map(|nodes| Object::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
+                .map(|nodes| XPathValue::String(nodes.first().map_or("", |at| part(&tree.nodes[*at])).to_owned()))
         };
         Ok(match (name, arguments.len()) {
-            ("last", 0) => Object::Number(self.size as f64),
-            ("position", 0) => Object::Number(self.position as f64),
-            ("count", 1) => Object::Number(subject.nodes()?.len() as f64),
+            ("last", 0) => XPathValue::Number(self.size as f64),
+            ("position", 0) => XPathValue::Number(self.position as f64),
+            ("count", 1) => XPathValue::Number(subject.nodes()?.len() as f64),
             ("id", 1) => return Err(not_yet("the XPath function id")),
             ("local-name", 0 | 1) => name_part(|item| item.name_parts().1)?,
             ("namespace-uri", 0 | 1) => name_part(|item| &item.namespace)?,
             ("name", 0 | 1) => name_part(|item| &item.name)?,
-            ("string", 0 | 1) => Object::String(subject.string(tree)),
-            ("concat", 2..) => Object::String((0..arguments.len()).map(text).collect()),
-            ("starts-with", 2) => Object::Boolean(text(0).starts_with(&text(1))),
-            ("contains", 2) => Object::Boolean(text(0).contains(&text(1))),
-            ("substring-before", 2) => Object::String(text(0).split_once(&text(1)).map_or("", |parts| parts.0).into()),
-            ("substring-after", 2) => Object::String(text(0).split_once(&text(1)).map_or("", |parts| parts.1).into()),
+            ("string", 0 | 1) => XPathValue::String(subject.string(tree)),
+            ("concat", 2..) => XPathValue::String((0..arguments.len()).map(text).collect()),
+            ("starts-with", 2) => XPathValue::Boolean(text(0).starts_with(&text(1))),
+            ("contains", 2) => XPathValue::Boolean(text(0).contains(&text(1))),
+            ("substring-before", 2) => {
+                XPathValue::String(text(0).split_once(&text(1)).map_or("", |parts| parts.0).into())
+            }
+            ("substring-after", 2) => {
+                XPathValue::String(text(0).split_once(&text(1)).map_or("", |parts| parts.1).into())
+            }
             ("substring", 2 | 3) => {
                 let (whole, start) = (text(0), round(number(1)));
                 let end = if arguments.len() == 3 { start + round(number(2)) } else { f64::INFINITY };
                 let characters = (1u32..).zip(whole.chars()).filter(|(at, _)| (start..end).contains(&f64::from(*at)));
-                Object::String(characters.map(|(_, letter)| letter).collect())
+                XPathValue::String(characters.map(|(_, letter)| letter).collect())
             }
-            ("string-length", 0 | 1) => Object::Number(subject.string(tree).chars().count() as f64),
+            ("string-length", 0 | 1) => XPathValue::Number(subject.string(tree).chars().count() as f64),
             ("normalize-space", 0 | 1) => {
                 let whole = subject.string(tree);
-                Object::String(Vec::from_iter(whole.split(WHITE_SPACE).filter(|word| !word.is_empty())).join(" "))
+                XPathValue::String(Vec::from_iter(whole.split(WHITE_SPACE).filter(|word| !word.is_empty())).join(" "))
             }
             ("translate", 3) => {
                 let (from, to) = (text(1), text(2));
                 let map = |letter| {
                     from.chars().position(|character| character == letter).map_or(Some(letter), |at| to.chars().nth(at))
                 };
-                Object::String(text(0).chars().filter_map(map).collect())
+                XPathValue::String(text(0).chars().filter_map(map).collect())
             }
-            ("boolean", 1) => Object::Boolean(subject.boolean()),
-            ("not", 1) => Object::Boolean(!subject.boolean()),
-            ("true" | "false", 0) => Object::Boolean(name == "true"),
-            ("lang", 1) => Object::Boolean(self.has_language(&text(0))),
-            ("number", 0 | 1) => Object::Number(subject.number(tree)),
+            ("boolean", 1) => XPathValue::Boolean(subject.boolean()),
+            ("not", 1) => XPathValue::Boolean(!subject.boolean()),
+            ("true" | "false", 0) => XPathValue::Boolean(name == "true"),
+            ("lang", 1) => XPathValue::Boolean(self.has_language(&text(0))),
+            ("number", 0 | 1) => XPathValue::Number(subject.number(tree)),
             ("sum", 1) => {
-                Object::Number(subject.nodes()?.iter().fold(0.0, |sum, at| sum + parse_number(&tree.string(*at))))
+                XPathValue::Number(subject.nodes()?.iter().fold(0.0, |sum, at| sum + parse_number(&tree.string(*at))))
             }
-            ("floor", 1) => Object::Number(number(0).floor()),
-            ("ceiling", 1) => Object::Number(number(0).ceil()),
-            ("round", 1) => Object::Number(round(number(0))),
-            (_, count) => return Err(invalid(format!("There is no function {name} with {count} arguments."))),
+            ("floor", 1) => XPathValue::Number(number(0).floor()),
+            ("ceiling", 1) => XPathValue::Number(number(0).ceil()),
+            ("round", 1) => XPathValue::Number(round(number(0))),
+            (_, count) => {
+                return Err(invalid_path_error(format!("There is no function {name} with {count} arguments.")));
+            }
         })
     }
 
@@ -143,7 +153,7 @@ impl Focus<'_> {
     fn has_language(self, language: &str) -> bool {
         let members = self.tree.upwards(self.node).flat_map(|up| self.tree.members(up));
         let mut items = members.map(|at| &self.tree.nodes[at]);
-        let nearest = items.find(|item| item.kind == Kind::Attribute && item.name == "xml:lang");
+        let nearest = items.find(|item| item.kind == NodeKind::Attribute && item.name == "xml:lang");
         nearest
             .is_some_and(|item| format!("{}-", item.value.to_lowercase()).starts_with(&(language.to_lowercase() + "-")))
     }

@@ -16,15 +16,15 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_types::{Array, Value, escape_xml};
 
-use document::Tree;
-use library::{Focus, Object};
+use document::XmlDocument;
+use library::{XPathContext, XPathValue};
 
 /// Implements `xpath(path, xml [, namespaces])`, which returns `xml[]`.
-pub(crate) fn values(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let Some((tree, result)) = run(call, arguments)? else { return Ok(Value::Null) };
+pub(crate) fn xpath(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let Some((tree, result)) = evaluate_path(call, arguments)? else { return Ok(Value::Null) };
     let texts = match result {
-        Object::Nodes(nodes) => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
-        Object::Number(number) => {
+        XPathValue::Nodes(nodes) => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
+        XPathValue::Number(number) => {
             let mut digits = Vec::new();
             rupg_types::float8_out(number, 1, &mut digits);
             vec![String::from_utf8_lossy(&digits).into_owned()]
@@ -36,29 +36,31 @@ pub(crate) fn values(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Implements `xpath_exists` and `XMLEXISTS`. As in PostgreSQL, any result but an empty node-set counts as true.
 pub(crate) fn exists(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let is_found = |(_, result): (Tree, Object)| Value::Bool(!matches!(result, Object::Nodes(all) if all.is_empty()));
-    Ok(run(call, arguments)?.map_or(Value::Null, is_found))
+    let is_found = |(_, result): (XmlDocument, XPathValue)| {
+        Value::Bool(!matches!(result, XPathValue::Nodes(all) if all.is_empty()))
+    };
+    Ok(evaluate_path(call, arguments)?.map_or(Value::Null, is_found))
 }
 
 /// Evaluates a path at the root of a document. Returns `None` if an argument is NULL.
-fn run(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(Tree, Object)>> {
+fn evaluate_path(call: &Call<'_>, arguments: &[Value]) -> Result<Option<(XmlDocument, XPathValue)>> {
     let (path, text, namespaces) = match arguments {
         [Value::Text(path), Value::Text(text)] => (path, text, Vec::new()),
-        [Value::Text(path), Value::Text(text), Value::Array(pairs)] => (path, text, namespaces(pairs)?),
+        [Value::Text(path), Value::Text(text), Value::Array(pairs)] => (path, text, read_namespaces(pairs)?),
         _ => return Ok(None),
     };
     if path.is_empty() {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "empty XPath expression"));
     }
-    let tree = Tree::parse(text)?;
+    let tree = XmlDocument::parse(text)?;
     tree.warnings.iter().for_each(|warning| call.session.warn(Error::new(SqlState::WARNING, warning.as_str())));
-    let result =
-        Focus { tree: &tree, node: Tree::ROOT, position: 1, size: 1 }.evaluate(&syntax::parse(path, &namespaces)?)?;
+    let result = XPathContext { tree: &tree, node: XmlDocument::ROOT, position: 1, size: 1 }
+        .evaluate(&syntax::parse(path, &namespaces)?)?;
     Ok(Some((tree, result)))
 }
 
 /// Reads a two-dimensional array as pairs of a prefix and a namespace URI.
-fn namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
+fn read_namespaces(pairs: &Array<Value>) -> Result<Vec<(&str, &str)>> {
     if !pairs.values.is_empty() && !matches!(&pairs.dims[..], [_, second] if second.len == 2) {
         return Err(Error::new(SqlState::DATA_EXCEPTION, "invalid array for XML namespace mapping")
             .with_detail("The array must be two-dimensional with length of the second axis equal to 2.".to_owned()));

@@ -2,7 +2,7 @@
 
 use rupg_common::{Error, Result, SqlState};
 
-use super::document::Kind;
+use super::document::NodeKind;
 use crate::parse::parsed::not_yet;
 
 /// The greatest nesting of parentheses, predicates and calls. It bounds the recursion of parsing and of evaluation.
@@ -31,7 +31,7 @@ pub(super) enum Expr {
 /// One step of a location path.
 pub(super) struct Step {
     pub axis: Axis,
-    pub test: Test,
+    pub test: NodeTest,
     pub predicates: Vec<Expr>,
 }
 
@@ -54,14 +54,14 @@ pub(super) enum Axis {
 
 /// A node test. A part that is `None` matches every node.
 #[derive(Default)]
-pub(super) struct Test {
-    pub kind: Option<Kind>,
+pub(super) struct NodeTest {
+    pub kind: Option<NodeKind>,
     pub namespace: Option<String>,
     pub local_name: Option<String>,
 }
 
 /// Returns the error for a path that is malformed or has an operand of the wrong type.
-pub(super) fn invalid(detail: impl Into<String>) -> Error {
+pub(super) fn invalid_path_error(detail: impl Into<String>) -> Error {
     Error::new(SqlState::DATA_EXCEPTION, "invalid XPath expression").with_detail(detail.into())
 }
 
@@ -70,7 +70,7 @@ pub(super) fn invalid(detail: impl Into<String>) -> Error {
 pub(super) fn parse(text: &str, namespaces: &[(&str, &str)]) -> Result<Expr> {
     let mut parser = Parser { rest: text.trim_start(), namespaces, depth: 0 };
     let expr = parser.expression()?;
-    if parser.rest.is_empty() { Ok(expr) } else { Err(parser.unexpected()) }
+    if parser.rest.is_empty() { Ok(expr) } else { Err(parser.syntax_error()) }
 }
 
 struct Parser<'a> {
@@ -80,8 +80,8 @@ struct Parser<'a> {
     depth: usize,
 }
 
-fn any_node(axis: Axis) -> Step {
-    Step { axis, test: Test::default(), predicates: Vec::new() }
+fn any_node_step(axis: Axis) -> Step {
+    Step { axis, test: NodeTest::default(), predicates: Vec::new() }
 }
 
 /// Returns the length of the name without a colon with which `text` begins, or 0.
@@ -92,8 +92,8 @@ fn name_length(text: &str) -> usize {
 }
 
 impl<'a> Parser<'a> {
-    fn unexpected(&self) -> Error {
-        invalid(format!("Unexpected text at \"{}\".", self.rest))
+    fn syntax_error(&self) -> Error {
+        invalid_path_error(format!("Unexpected text at \"{}\".", self.rest))
     }
 
     fn take(&mut self, length: usize) -> &'a str {
@@ -107,7 +107,7 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, token: &str) -> Result<()> {
-        if self.eat(token) { Ok(()) } else { Err(self.unexpected()) }
+        if self.eat(token) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
     /// Returns the next name if `token` follows it.
@@ -126,7 +126,11 @@ impl<'a> Parser<'a> {
         expr
     }
 
-    fn chain(&mut self, operators: &[&'static str], operand: impl Fn(&mut Self) -> Result<Expr>) -> Result<Expr> {
+    fn operator_chain(
+        &mut self,
+        operators: &[&'static str],
+        operand: impl Fn(&mut Self) -> Result<Expr>,
+    ) -> Result<Expr> {
         let (first, mut others) = (operand(self)?, Vec::new());
         while let Some(operator) = operators.iter().find(|operator| self.eat(operator)) {
             others.push((*operator, operand(self)?));
@@ -136,13 +140,13 @@ impl<'a> Parser<'a> {
 
     fn binary(&mut self, level: usize) -> Result<Expr> {
         if let Some(operators) = OPERATORS.get(level) {
-            return self.chain(operators, |parser| parser.binary(level + 1));
+            return self.operator_chain(operators, |parser| parser.binary(level + 1));
         }
         let mut sign: Option<f64> = None;
         while self.eat("-") {
             sign = Some(-sign.unwrap_or(1.0));
         }
-        let union = self.chain(&["|"], Self::path)?;
+        let union = self.operator_chain(&["|"], Self::path)?;
         Ok(match sign {
             Some(sign) => Expr::Chain(Box::new(union), vec![("*", Expr::Number(sign))]),
             None => union,
@@ -163,7 +167,7 @@ impl<'a> Parser<'a> {
         };
         loop {
             if self.eat("//") {
-                steps.push(any_node(Axis::DescendantOrSelf));
+                steps.push(any_node_step(Axis::DescendantOrSelf));
             } else if !self.eat("/") {
                 return Ok(if steps.is_empty() { start } else { Expr::Path(Box::new(start), steps) });
             }
@@ -173,14 +177,14 @@ impl<'a> Parser<'a> {
 
     fn literal(&mut self) -> Result<Option<String>> {
         let Some(quote) = self.rest.chars().next().filter(|first| matches!(first, '"' | '\'')) else { return Ok(None) };
-        let length = self.rest[1..].find(quote).ok_or_else(|| invalid("A literal is not closed."))?;
+        let length = self.rest[1..].find(quote).ok_or_else(|| invalid_path_error("A literal is not closed."))?;
         Ok(Some(self.take(length + 2)[1..=length].to_owned()))
     }
 
     fn primary(&mut self) -> Result<Option<Expr>> {
         if self.rest.trim_start_matches('.').starts_with(|first: char| first.is_ascii_digit()) {
             let length = self.rest.find(|next: char| !next.is_ascii_digit() && next != '.').unwrap_or(self.rest.len());
-            let number = self.rest[..length].parse().map_err(|_| self.unexpected())?;
+            let number = self.rest[..length].parse().map_err(|_| self.syntax_error())?;
             self.take(length);
             return Ok(Some(Expr::Number(number)));
         }
@@ -215,13 +219,13 @@ impl<'a> Parser<'a> {
 
     fn step(&mut self) -> Result<Step> {
         if self.eat("..") {
-            return Ok(any_node(Axis::Parent));
+            return Ok(any_node_step(Axis::Parent));
         }
         if self.eat(".") {
-            return Ok(any_node(Axis::Itself));
+            return Ok(any_node_step(Axis::Itself));
         }
         let axis = self.axis()?;
-        Ok(Step { axis, test: self.test(axis)?, predicates: self.predicates()? })
+        Ok(Step { axis, test: self.node_test(axis)?, predicates: self.predicates()? })
     }
 
     fn axis(&mut self) -> Result<Axis> {
@@ -242,25 +246,25 @@ impl<'a> Parser<'a> {
             "preceding-sibling" => Axis::PrecedingSibling,
             "self" => Axis::Itself,
             "namespace" => return Err(not_yet("the XPath axis namespace")),
-            _ => return Err(self.unexpected()),
+            _ => return Err(self.syntax_error()),
         };
         self.take(name.len());
         self.expect("::").map(|()| axis)
     }
 
-    fn test(&mut self, axis: Axis) -> Result<Test> {
+    fn node_test(&mut self, axis: Axis) -> Result<NodeTest> {
         if let Some(name) = self.name_before("(") {
             let kind = match name {
                 "node" => None,
-                "text" => Some(Kind::Text),
-                "comment" => Some(Kind::Comment),
-                "processing-instruction" => Some(Kind::Instruction),
-                _ => return Err(self.unexpected()),
+                "text" => Some(NodeKind::Text),
+                "comment" => Some(NodeKind::Comment),
+                "processing-instruction" => Some(NodeKind::Instruction),
+                _ => return Err(self.syntax_error()),
             };
             self.take(name.len());
             self.expect("(")?;
-            let local_name = if kind == Some(Kind::Instruction) { self.literal()? } else { None };
-            return self.expect(")").map(|()| Test { kind, namespace: None, local_name });
+            let local_name = if kind == Some(NodeKind::Instruction) { self.literal()? } else { None };
+            return self.expect(")").map(|()| NodeTest { kind, namespace: None, local_name });
         }
         let mut namespace = None;
         if let Some(prefix) = self.name_before(":") {
@@ -270,21 +274,21 @@ impl<'a> Parser<'a> {
                 .rev()
                 .chain(&[("xml", XML_NAMESPACE)])
                 .find(|(candidate, _)| *candidate == prefix);
-            let (_, uri) =
-                binding.ok_or_else(|| invalid(format!("The namespace prefix \"{prefix}\" is undefined.")))?;
+            let (_, uri) = binding
+                .ok_or_else(|| invalid_path_error(format!("The namespace prefix \"{prefix}\" is undefined.")))?;
             namespace = Some((*uri).to_owned());
             self.take(prefix.len());
             self.expect(":")?;
         }
-        let kind = Some(if axis == Axis::Attribute { Kind::Attribute } else { Kind::Element });
+        let kind = Some(if axis == Axis::Attribute { NodeKind::Attribute } else { NodeKind::Element });
         if self.eat("*") {
-            return Ok(Test { kind, namespace, local_name: None });
+            return Ok(NodeTest { kind, namespace, local_name: None });
         }
         match name_length(self.rest) {
-            0 => Err(self.unexpected()),
+            0 => Err(self.syntax_error()),
             length => {
                 let (namespace, local_name) = (namespace.unwrap_or_default(), self.take(length).to_owned());
-                Ok(Test { kind, namespace: Some(namespace), local_name: Some(local_name) })
+                Ok(NodeTest { kind, namespace: Some(namespace), local_name: Some(local_name) })
             }
         }
     }

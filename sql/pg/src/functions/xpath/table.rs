@@ -5,9 +5,9 @@ use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Array, Value, oid};
 
 use super::{
-    document::Tree,
-    library::{Focus, Object},
-    namespaces, syntax,
+    document::XmlDocument,
+    library::{XPathContext, XPathValue},
+    read_namespaces, syntax,
 };
 use crate::compat::xml_table::NAME;
 
@@ -15,7 +15,7 @@ use crate::compat::xml_table::NAME;
 pub(crate) const OID: u32 = 9980;
 
 /// Returns the function's row of `pg_proc`. `template` is that of another internal function.
-pub(crate) fn row(offset: u32, template: ProcRow) -> ProcRow {
+pub(crate) fn proc_row(offset: u32, template: ProcRow) -> ProcRow {
     const ARGUMENTS: &[u32] =
         &[oid::TEXT, oid::XML, oid::TEXT_ARRAY, oid::TEXT_ARRAY, oid::BOOL_ARRAY, oid::TEXT_ARRAY];
     ProcRow {
@@ -45,19 +45,21 @@ pub(crate) fn rows(arguments: &[Value]) -> Result<Vec<Value>> {
     else {
         return Ok(Vec::new());
     };
-    let (tree, namespaces) = (Tree::parse(text)?, namespaces(pairs)?);
+    let (tree, namespaces) = (XmlDocument::parse(text)?, read_namespaces(pairs)?);
     let parse = |path: Option<&Value>, kind: &str| match path.and_then(Value::as_str) {
         None => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{kind} filter expression must not be null"))),
         Some("") => Err(Error::new(SqlState::DATA_EXCEPTION, format!("{kind} path filter must not be empty string"))),
         Some(path) => syntax::parse(path, &namespaces),
     };
-    let focus = |node| Focus { tree: &tree, node, position: 1, size: 1 };
-    let Object::Nodes(nodes) = focus(Tree::ROOT).evaluate(&parse(Some(path), "row")?)? else { return Ok(Vec::new()) };
+    let focus = |node| XPathContext { tree: &tree, node, position: 1, size: 1 };
+    let XPathValue::Nodes(nodes) = focus(XmlDocument::ROOT).evaluate(&parse(Some(path), "row")?)? else {
+        return Ok(Vec::new());
+    };
     let columns = paths.values.iter().map(|path| parse(path.as_ref(), "column")).collect::<Result<Vec<_>>>()?;
     let row = |node: usize| -> Result<Value> {
         let mut cells = Vec::new();
         for ((path, is_xml), required) in columns.iter().zip(&is_xml.values).zip(&required.values) {
-            let text = cell(&tree, focus(node).evaluate(path)?, *is_xml == Some(Value::Bool(true)))?;
+            let text = column_text(&tree, focus(node).evaluate(path)?, *is_xml == Some(Value::Bool(true)))?;
             if let (None, Some(Value::Text(name))) = (&text, required) {
                 let message = format!("null is not allowed in column \"{name}\"");
                 return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
@@ -70,11 +72,11 @@ pub(crate) fn rows(arguments: &[Value]) -> Result<Vec<Value>> {
 }
 
 /// Returns the text of a column. Fails with 21000 for several nodes, unless the column's type is `xml`.
-fn cell(tree: &Tree, result: Object, is_xml: bool) -> Result<Option<String>> {
+fn column_text(tree: &XmlDocument, result: XPathValue, is_xml: bool) -> Result<Option<String>> {
     Ok(Some(match result {
-        Object::Nodes(nodes) if nodes.is_empty() => return Ok(None),
-        Object::Nodes(nodes) if is_xml => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
-        Object::Nodes(nodes) if nodes.len() > 1 => {
+        XPathValue::Nodes(nodes) if nodes.is_empty() => return Ok(None),
+        XPathValue::Nodes(nodes) if is_xml => nodes.into_iter().map(|node| tree.markup(node)).collect::<Result<_>>()?,
+        XPathValue::Nodes(nodes) if nodes.len() > 1 => {
             let message = "more than one value returned by column XPath expression";
             return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
         }

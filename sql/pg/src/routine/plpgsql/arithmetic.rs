@@ -42,7 +42,7 @@ fn is_integer(type_oid: u32) -> bool {
 }
 
 #[inline]
-fn number(value: &Value) -> Option<i64> {
+fn as_integer(value: &Value) -> Option<i64> {
     match value {
         Value::Int4(number) => Some(i64::from(*number)),
         Value::Int8(number) => Some(*number),
@@ -53,7 +53,7 @@ fn number(value: &Value) -> Option<i64> {
 }
 
 impl IntegerOperator {
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "+" => IntegerOperator::Add,
             "-" => IntegerOperator::Subtract,
@@ -85,21 +85,21 @@ impl IntegerOperator {
 impl IntegerExpr {
     /// Translates a simple expression whose registers are the variables, and whose subplans are fields. Returns `None`
     /// if it has other types or operations.
-    pub(super) fn of(expr: &Expr) -> Option<Self> {
+    pub(super) fn from_expr(expr: &Expr) -> Option<Self> {
         if !is_integer(expr.ty) && expr.ty != oid::BOOL {
             return None;
         }
         let operation = |operator, left, right| IntegerExpr::Operation(operator, Box::new([left, right]), expr.ty);
         match &expr.kind {
-            ExprKind::Const(value) => number(value).map(IntegerExpr::Constant),
+            ExprKind::Const(value) => as_integer(value).map(IntegerExpr::Constant),
             ExprKind::Var(_) => eval::as_column(expr).map(|register| IntegerExpr::Variable(register.index())),
             ExprKind::SubColumn(position) => Some(IntegerExpr::Field(*position)),
-            ExprKind::Subscript(subscript) => IntegerExpr::element(subscript),
+            ExprKind::Subscript(subscript) => IntegerExpr::from_subscript(subscript),
             ExprKind::Func(call) => {
-                IntegerExpr::call(call).map(|(operator, [left, right])| operation(operator, left, right))
+                IntegerExpr::from_call(call).map(|(operator, [left, right])| operation(operator, left, right))
             }
             ExprKind::Bool(operator, operands) => {
-                let mut operands = operands.iter().map(IntegerExpr::of).collect::<Option<Vec<_>>>()?.into_iter();
+                let mut operands = operands.iter().map(IntegerExpr::from_expr).collect::<Option<Vec<_>>>()?.into_iter();
                 let connective = match operator {
                     BoolOp::And => IntegerOperator::And,
                     BoolOp::Or => IntegerOperator::Or,
@@ -113,25 +113,31 @@ impl IntegerExpr {
         }
     }
 
-    fn element(subscript: &Subscript) -> Option<Self> {
+    fn from_subscript(subscript: &Subscript) -> Option<Self> {
         let ([Some(index)], None, None) = (&subscript.upper[..], &subscript.lower, &subscript.assign) else {
             return None;
         };
-        Some(IntegerExpr::Element(eval::as_column(&subscript.container)?.index(), Box::new(IntegerExpr::of(index)?)))
+        Some(IntegerExpr::Element(
+            eval::as_column(&subscript.container)?.index(),
+            Box::new(IntegerExpr::from_expr(index)?),
+        ))
     }
 
     /// Translates a built-in operator on two integers. A cast between integer types becomes an addition of 0.
-    fn call(call: &Func) -> Option<(IntegerOperator, [IntegerExpr; 2])> {
+    fn from_call(call: &Func) -> Option<(IntegerOperator, [IntegerExpr; 2])> {
         if call.oid >= rupg_catalog::FIRST_NORMAL_OID || !call.args.iter().all(|argument| is_integer(argument.ty)) {
             return None;
         }
         match &call.args[..] {
             [only] if matches!(builtin::proc_by_oid(call.oid)?.name, "int2" | "int4" | "int8") => {
-                Some((IntegerOperator::Add, [IntegerExpr::of(only)?, IntegerExpr::Constant(0)]))
+                Some((IntegerOperator::Add, [IntegerExpr::from_expr(only)?, IntegerExpr::Constant(0)]))
             }
             [left, right] => {
                 let operator = builtin::operators().iter().find(|row| row.code == call.oid)?;
-                Some((IntegerOperator::named(operator.name)?, [IntegerExpr::of(left)?, IntegerExpr::of(right)?]))
+                Some((
+                    IntegerOperator::from_name(operator.name)?,
+                    [IntegerExpr::from_expr(left)?, IntegerExpr::from_expr(right)?],
+                ))
             }
             _ => None,
         }
@@ -139,18 +145,19 @@ impl IntegerExpr {
 
     /// Returns the expression's value for the current variables, unless it is NULL or an error.
     #[inline]
-    pub(super) fn value(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
+    pub(super) fn evaluate(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
             IntegerExpr::Constant(constant) => Some(*constant),
-            IntegerExpr::Variable(id) => number(call.values.get(*id)?),
-            _ => self.computed(call, binding),
+            IntegerExpr::Variable(id) => as_integer(call.values.get(*id)?),
+            _ => self.evaluate_compound(call, binding),
         }
     }
 
-    fn computed(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
+    fn evaluate_compound(&self, call: &FunctionCall<'_, '_>, binding: &VariableBinding) -> Option<i64> {
         match self {
             IntegerExpr::Operation(operator, operands, result_type) => {
-                let result = operator.apply(operands[0].value(call, binding)?, operands[1].value(call, binding)?)?;
+                let result =
+                    operator.apply(operands[0].evaluate(call, binding)?, operands[1].evaluate(call, binding)?)?;
                 match *result_type {
                     oid::INT4 => i32::try_from(result).ok().map(i64::from),
                     oid::INT2 => i16::try_from(result).ok().map(i64::from),
@@ -160,11 +167,11 @@ impl IntegerExpr {
             IntegerExpr::Element(id, index) => {
                 let Value::Array(array) = call.values.get(*id)? else { return None };
                 let [ArrayDim { lower, .. }] = array.dims[..] else { return None };
-                let at = index.value(call, binding)?.checked_sub(i64::from(lower))?;
-                number(array.values.get(usize::try_from(at).ok()?)?.as_ref()?)
+                let at = index.evaluate(call, binding)?.checked_sub(i64::from(lower))?;
+                as_integer(array.values.get(usize::try_from(at).ok()?)?.as_ref()?)
             }
-            IntegerExpr::Field(position) => number(&binding.argument(*position, call).ok()?),
-            IntegerExpr::Constant(_) | IntegerExpr::Variable(_) => self.value(call, binding),
+            IntegerExpr::Field(position) => as_integer(&binding.argument(*position, call).ok()?),
+            IntegerExpr::Constant(_) | IntegerExpr::Variable(_) => self.evaluate(call, binding),
         }
     }
 }

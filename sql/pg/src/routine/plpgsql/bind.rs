@@ -22,12 +22,12 @@ use rupg_types::{Value, oid};
 
 use super::{FunctionCall, types::RowShape};
 use crate::{
-    analyze::compat::utility_parameters::reference,
+    analyze::compat::utility_parameters::variable_reference,
     compat::source::scope::{NameScope, is_star},
     functions::trigger_functions::SystemColumns,
     parse::{
         collate::MARKER,
-        in_lists::children,
+        in_lists::push_children,
         parsed::{not_yet, quoted},
         tokens::{Edits, Tokens},
     },
@@ -41,7 +41,7 @@ const SYSTEM_FIELD: usize = usize::MAX;
 
 /// The variable, or the field of one, that a parameter stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Parameter {
+pub(super) struct VariableParameter {
     pub variable: VariableId,
     /// The field's position at the time of analysis, and its name.
     pub field: Option<(usize, String)>,
@@ -54,7 +54,7 @@ pub(super) struct Parameter {
 /// How the variables of a statement have been rewritten, and what that depends on.
 #[derive(Default)]
 pub(super) struct VariableBinding {
-    pub parameters: Vec<Parameter>,
+    pub parameters: Vec<VariableParameter>,
     /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
     shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
     /// The variable in WHERE CURRENT OF with its value, which has become a part of the text.
@@ -73,7 +73,7 @@ impl VariableBinding {
     /// if its record has lost it, and with 42804 if its type has changed since the analysis.
     #[inline]
     pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
-        let Parameter { variable, field, oid: analysed, .. } = &self.parameters[position];
+        let VariableParameter { variable, field, oid: analysed, .. } = &self.parameters[position];
         let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
         let shape = call.shapes[*variable]
             .as_ref()
@@ -107,7 +107,7 @@ struct NameReferences {
     /// The parts of each column reference and parameter.
     references: BTreeMap<i32, Vec<String>>,
     /// The references `name.*` that stand in a list, where they are expanded.
-    expanded: BTreeSet<i32>,
+    expanded_stars: BTreeSet<i32>,
     /// The keys of ORDER BY and the like that name an output column.
     output_keys: BTreeSet<i32>,
     /// The keys of GROUP BY that have the name of an output column. They mean it unless an input column has that name.
@@ -117,7 +117,7 @@ struct NameReferences {
     /// The keys that may name an output column which comes from `*`.
     possible_output_keys: BTreeSet<i32>,
     /// The items of select lists that have no alias, with the names of their columns.
-    items: Vec<(i32, String)>,
+    unaliased_targets: Vec<(i32, String)>,
     /// The FROM items and written tables of all query levels.
     relations: Vec<Node>,
     /// The names that can qualify a column.
@@ -137,7 +137,7 @@ fn frame_offsets(window: &mut WindowDef) -> impl Iterator<Item = &mut Node> {
 
 impl NameReferences {
     fn walk(&mut self, node: &mut Node) {
-        self.note(node);
+        self.record_node(node);
         let mut more: Vec<&mut Node> = Vec::new();
         match &mut *node {
             Node::CallStmt(call) => {
@@ -165,20 +165,20 @@ impl NameReferences {
         }
         more.into_iter().for_each(|inner| self.walk(inner));
         let mut inner = Vec::new();
-        children(node, &mut inner);
+        push_children(node, &mut inner);
         inner.into_iter().for_each(|inner| self.walk(inner));
     }
 
-    fn note(&mut self, node: &Node) {
+    fn record_node(&mut self, node: &Node) {
         match node {
-            Node::ColumnRef(_) | Node::ParamRef(_) => self.references.extend(reference(node)),
+            Node::ColumnRef(_) | Node::ParamRef(_) => self.references.extend(variable_reference(node)),
             Node::ResTarget(target) if target.name.is_none() => match &target.val {
-                Some(star) if is_star(star) => self.expanded.extend(reference(star).map(|(at, _)| at)),
-                value => self.items.push((target.location, figure_colname(value.as_ref()))),
+                Some(star) if is_star(star) => self.expanded_stars.extend(variable_reference(star).map(|(at, _)| at)),
+                value => self.unaliased_targets.push((target.location, figure_colname(value.as_ref()))),
             },
-            Node::RowExpr(row) => self.list(&row.args),
-            Node::MergeWhenClause(clause) => self.list(&clause.values),
-            Node::SelectStmt(select) => self.select(select),
+            Node::RowExpr(row) => self.record_stars(&row.args),
+            Node::MergeWhenClause(clause) => self.record_stars(&clause.values),
+            Node::SelectStmt(select) => self.record_select(select),
             Node::CommonTableExpr(query) => self.with_queries.push(CommonTableExpr::clone(query)),
             Node::CurrentOfExpr(current) => self.cursor = current.cursor_name.as_deref().map(str::to_owned),
             Node::InsertStmt(insert) if insert.returningClause.is_some() || insert.onConflictClause.is_some() => {
@@ -189,54 +189,57 @@ impl NameReferences {
                     }
                 }
                 self.qualifiers.insert("excluded".to_owned());
-                self.table(insert.relation.as_deref());
+                self.record_table(insert.relation.as_deref());
             }
             Node::CallStmt(_) => self.is_call = true,
-            Node::UpdateStmt(update) => self.table(update.relation.as_deref()),
-            Node::DeleteStmt(delete) => self.table(delete.relation.as_deref()),
-            Node::MergeStmt(merge) => self.table(merge.relation.as_deref()),
-            Node::RangeVar(table) => self.table(Some(table)),
-            Node::RangeSubselect(query) => self.relation(node, query.alias.as_deref()),
-            Node::JoinExpr(join) => self.relation(node, join.alias.as_deref().or(join.join_using_alias.as_deref())),
+            Node::UpdateStmt(update) => self.record_table(update.relation.as_deref()),
+            Node::DeleteStmt(delete) => self.record_table(delete.relation.as_deref()),
+            Node::MergeStmt(merge) => self.record_table(merge.relation.as_deref()),
+            Node::RangeVar(table) => self.record_table(Some(table)),
+            Node::RangeSubselect(query) => self.record_relation(node, query.alias.as_deref()),
+            Node::JoinExpr(join) => {
+                self.record_relation(node, join.alias.as_deref().or(join.join_using_alias.as_deref()))
+            }
             Node::RangeTableFunc(table) => {
                 self.qualifiers.extend(table.alias.is_none().then(|| "xmltable".to_owned()));
                 self.xml_tables.push(table.location);
-                self.relation(node, table.alias.as_deref());
+                self.record_relation(node, table.alias.as_deref());
             }
             Node::RangeFunction(function) => {
                 if let (None, Some(Some(Node::List(call)))) = (&function.alias, function.functions.first()) {
                     self.qualifiers.insert(figure_colname(call.first().and_then(Option::as_ref)));
                 }
-                self.relation(node, function.alias.as_deref());
+                self.record_relation(node, function.alias.as_deref());
             }
             _ => {}
         }
     }
 
-    fn list(&mut self, items: &List) {
-        self.expanded
-            .extend(items.iter().flatten().filter(|item| is_star(item)).filter_map(reference).map(|(at, _)| at));
+    fn record_stars(&mut self, items: &List) {
+        self.expanded_stars.extend(
+            items.iter().flatten().filter(|item| is_star(item)).filter_map(variable_reference).map(|(at, _)| at),
+        );
     }
 
-    fn relation(&mut self, item: &Node, alias: Option<&Alias>) {
+    fn record_relation(&mut self, item: &Node, alias: Option<&Alias>) {
         self.qualifiers.extend(alias.and_then(|alias| alias.aliasname.as_deref()).map(str::to_owned));
         self.relations.push(item.clone());
     }
 
-    fn table(&mut self, table: Option<&RangeVar>) {
+    fn record_table(&mut self, table: Option<&RangeVar>) {
         let Some(table) = table else { return };
         if table.alias.is_none() {
             self.qualifiers
                 .extend([&table.schemaname, &table.relname].into_iter().flatten().map(|part| part.to_string()));
         }
-        self.relation(&Node::RangeVar(Box::new(table.clone())), table.alias.as_deref());
+        self.record_relation(&Node::RangeVar(Box::new(table.clone())), table.alias.as_deref());
     }
 
-    fn select(&mut self, select: &SelectStmt) {
-        select.larg.iter().chain(&select.rarg).for_each(|side| self.select(side));
+    fn record_select(&mut self, select: &SelectStmt) {
+        select.larg.iter().chain(&select.rarg).for_each(|side| self.record_select(side));
         for row in select.valuesLists.iter().flatten() {
             if let Node::List(row) = row {
-                self.list(row);
+                self.record_stars(row);
             }
         }
         let first = std::iter::successors(Some(select), |select| select.larg.as_deref()).last().unwrap_or(select);
@@ -246,10 +249,10 @@ impl NameReferences {
             has_star |= target.val.as_ref().is_some_and(is_star);
             outputs.insert(target.name.as_deref().map_or_else(|| figure_colname(target.val.as_ref()), str::to_owned));
         }
-        self.group_by(&select.groupClause, &outputs);
+        self.record_group_keys(&select.groupClause, &outputs);
         for key in select.sortClause.iter().chain(&select.distinctClause).flatten() {
             let key = if let Node::SortBy(item) = key { item.node.as_ref() } else { Some(key) };
-            match key.filter(|key| matches!(key, Node::ColumnRef(_))).and_then(reference) {
+            match key.filter(|key| matches!(key, Node::ColumnRef(_))).and_then(variable_reference) {
                 Some((at, name)) if name.len() == 1 && outputs.contains(&name[0]) => _ = self.output_keys.insert(at),
                 Some((at, name)) if name.len() == 1 && has_star => _ = self.possible_output_keys.insert(at),
                 _ => {}
@@ -258,15 +261,16 @@ impl NameReferences {
     }
 
     /// Notes the keys of GROUP BY or of a grouping set that have the name of one of the columns `outputs`.
-    fn group_by(&mut self, keys: &List, outputs: &BTreeSet<String>) {
+    fn record_group_keys(&mut self, keys: &List, outputs: &BTreeSet<String>) {
         for key in keys.iter().flatten() {
             match key {
-                Node::GroupingSet(set) => self.group_by(&set.content, outputs),
+                Node::GroupingSet(set) => self.record_group_keys(&set.content, outputs),
                 Node::RowExpr(row) if row.row_format == CoercionForm::COERCE_IMPLICIT_CAST => {
-                    self.group_by(&row.args, outputs);
+                    self.record_group_keys(&row.args, outputs);
                 }
                 Node::ColumnRef(_) => {
-                    let output = reference(key).filter(|(_, name)| name.len() == 1 && outputs.contains(&name[0]));
+                    let output =
+                        variable_reference(key).filter(|(_, name)| name.len() == 1 && outputs.contains(&name[0]));
                     self.group_keys.extend(output.map(|(at, _)| at));
                 }
                 _ => {}
@@ -275,7 +279,7 @@ impl NameReferences {
     }
 
     /// Returns a superset of the column names that the statement can see; `None` if some are unknown before analysis.
-    fn columns(&self, env: &dyn Env) -> Option<BTreeSet<String>> {
+    fn visible_columns(&self, env: &dyn Env) -> Option<BTreeSet<String>> {
         let (tables, mut with_queries) = (NameScope::new(env, &[]), NameScope::new(env, &[]));
         with_queries.queries.clone_from(&self.with_queries);
         let mut names = BTreeSet::new();
@@ -298,11 +302,11 @@ struct VariableCandidate {
     tokens: Range<usize>,
     names: Vec<String>,
     /// The parameter, or the reason why the variable has no such field.
-    parameter: Result<Parameter>,
+    parameter: Result<VariableParameter>,
     is_expanded: bool,
     is_replaced: bool,
     /// A column of this name is no conflict.
-    yields: bool,
+    defers_to_column: bool,
     /// The reference is a key of GROUP BY that may mean an output column. It is analysed within an expression first,
     /// where only input columns are visible.
     is_probe: bool,
@@ -310,12 +314,12 @@ struct VariableCandidate {
 
 impl VariableCandidate {
     /// Returns whether `error` says that no column has the reference's name.
-    fn is_unknown(&self, error: &Error, tokens: &Tokens<'_>, mentions: &NameReferences) -> bool {
+    fn is_unknown_column_error(&self, error: &Error, tokens: &Tokens<'_>, mentions: &NameReferences) -> bool {
         let is_at = |token: usize| error.position() == Some(tokens.span(token..token + 1).start);
         // An error within XMLTABLE has the position of its keyword.
-        let mut tables = mentions.xml_tables.iter().filter_map(|location| tokens.at(*location));
+        let mut tables = mentions.xml_tables.iter().filter_map(|location| tokens.token_index(*location));
         let is_inside =
-            |first: usize| is_at(first) && (first..tokens.until(first + 2, &[])).contains(&self.tokens.start);
+            |first: usize| is_at(first) && (first..tokens.scan_until(first + 2, &[])).contains(&self.tokens.start);
         let forms = [format!("\"{}\"", self.names[0]), format!(" {} ", self.names.join("."))];
         matches!(error.state(), SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE)
             && !self.is_replaced
@@ -325,7 +329,7 @@ impl VariableCandidate {
 }
 
 /// Returns error 42702 for a name at this byte offset that is both a variable and a column.
-fn ambiguous(name: &str, at: usize) -> Error {
+fn ambiguous_name_error(name: &str, at: usize) -> Error {
     Error::new(SqlState::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
         .with_detail("It could refer to either a PL/pgSQL variable or a table column.")
         .at(at)
@@ -345,23 +349,23 @@ impl FunctionCall<'_, '_> {
     ) -> Result<(T, VariableBinding, Edits)> {
         let (tokens, mut mentions) = (Tokens::new(text), NameReferences::default());
         mentions.walk(&mut tree);
-        let mut candidates = self.candidates(&tokens, &mentions, scope)?;
+        let mut candidates = self.variable_candidates(&tokens, &mentions, scope)?;
         let refuses = self.function.program.options.variable_conflict == VariableConflict::Error;
         let start = |candidate: &VariableCandidate| tokens.span(candidate.tokens.clone()).start;
         let is_variable = |(_, name): &&(i32, String)| self.function.program.lookup(scope, &[name.as_str()]).is_some();
         if let Some((at, name)) = mentions.arbiter_columns.iter().find(is_variable).filter(|_| refuses) {
-            return Err(ambiguous(name, usize::try_from(*at).unwrap_or(0)));
+            return Err(ambiguous_name_error(name, usize::try_from(*at).unwrap_or(0)));
         }
         // The conflict that may have caused an error. It is certain once the statement works with the variables.
         let mut suspected = None;
         loop {
-            let (binding, edits) = self.rewrite(&tokens, &mentions, &candidates, scope);
+            let (binding, edits) = self.parameter_edits(&tokens, &mentions, &candidates, scope);
             let types = Vec::from_iter(binding.parameters.iter().map(|parameter| parameter.oid));
-            let attempt =
-                analyse(edits.apply(text).as_deref().unwrap_or(text), &types).map_err(|error| edits.locate(error));
+            let attempt = analyse(edits.apply(text).as_deref().unwrap_or(text), &types)
+                .map_err(|error| edits.map_error_position(error));
             if let Err(error) = &attempt
                 && let Some(at) =
-                    candidates.iter().position(|candidate| candidate.is_unknown(error, &tokens, &mentions))
+                    candidates.iter().position(|candidate| candidate.is_unknown_column_error(error, &tokens, &mentions))
             {
                 if candidates[at].is_probe {
                     candidates.remove(at);
@@ -378,12 +382,12 @@ impl FunctionCall<'_, '_> {
                 continue;
             }
             let is_conflict = |candidate: &&VariableCandidate| {
-                refuses && !candidate.is_replaced && !candidate.yields && candidate.parameter.is_ok()
+                refuses && !candidate.is_replaced && !candidate.defers_to_column && candidate.parameter.is_ok()
             };
             let conflict = candidates
                 .iter()
                 .find(is_conflict)
-                .map(|candidate| ambiguous(&candidate.names.join("."), start(candidate)));
+                .map(|candidate| ambiguous_name_error(&candidate.names.join("."), start(candidate)));
             let error = match attempt {
                 Ok(result) => return suspected.or(conflict).map_or(Ok((result, binding, edits)), Err),
                 Err(error) => error,
@@ -392,9 +396,9 @@ impl FunctionCall<'_, '_> {
                 return Err(error);
             }
             suspected = conflict;
-            candidates
-                .iter_mut()
-                .for_each(|candidate| candidate.is_replaced |= !candidate.yields && candidate.parameter.is_ok());
+            candidates.iter_mut().for_each(|candidate| {
+                candidate.is_replaced |= !candidate.defers_to_column && candidate.parameter.is_ok()
+            });
         }
     }
 
@@ -406,22 +410,22 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Describes a variable, or a field of it, as a parameter.
-    fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<Parameter> {
+    fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<VariableParameter> {
         let Some(name) = field else {
             let ((oid, type_mod), collation) = (self.type_of(variable), self.function.collation_of(variable));
-            return Ok(Parameter { variable, field: None, oid, type_mod, collation });
+            return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
         };
         let (shape, at) = match self.field(variable, name) {
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
                 let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
                 let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
                 let field = Some((SYSTEM_FIELD, name.to_owned()));
-                return Ok(Parameter { variable, field, oid, type_mod: -1, collation: 0 });
+                return Ok(VariableParameter { variable, field, oid, type_mod: -1, collation: 0 });
             }
             found => found?,
         };
         let (field, collation) = (&shape.fields[at], shape.collations.get(at).copied().unwrap_or(0));
-        Ok(Parameter {
+        Ok(VariableParameter {
             variable,
             field: Some((at, name.to_owned())),
             oid: field.oid,
@@ -431,7 +435,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Finds the references that name a variable. Those that cannot be a column are marked as replaced.
-    fn candidates(
+    fn variable_candidates(
         &self,
         tokens: &Tokens<'_>,
         mentions: &NameReferences,
@@ -440,7 +444,7 @@ impl FunctionCall<'_, '_> {
         let (program, mut candidates) = (&self.function.program, Vec::new());
         let (runtime, columns) = (self.frame.runtime(), std::cell::OnceCell::new());
         for (location, names) in mentions.references.iter().filter(|(at, _)| !mentions.output_keys.contains(*at)) {
-            let Some(at) = tokens.at(*location) else { continue };
+            let Some(at) = tokens.token_index(*location) else { continue };
             let (parts, is_numbered) =
                 (Vec::from_iter(names.iter().map(String::as_str)), tokens.word(at).starts_with('$'));
             let Some((variable, used)) = program.lookup(scope, &parts) else {
@@ -457,7 +461,8 @@ impl FunctionCall<'_, '_> {
                 _ => continue,
             };
             let is_column = || {
-                let column_names: &Option<BTreeSet<String>> = columns.get_or_init(|| mentions.columns(&*runtime));
+                let column_names: &Option<BTreeSet<String>> =
+                    columns.get_or_init(|| mentions.visible_columns(&*runtime));
                 parts.len() == 1 && column_names.as_ref().is_none_or(|column_names| column_names.contains(parts[0]))
             };
             let is_probe = mentions.group_keys.contains(location);
@@ -474,9 +479,9 @@ impl FunctionCall<'_, '_> {
                 tokens: at..at + 2 * parts.len() - 1,
                 names: names.clone(),
                 parameter,
-                is_expanded: mentions.expanded.contains(location),
+                is_expanded: mentions.expanded_stars.contains(location),
                 is_replaced,
-                yields,
+                defers_to_column: yields,
                 is_probe,
             });
         }
@@ -484,7 +489,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns the edits that turn the replaced candidates into parameters. Output columns keep their names.
-    fn rewrite(
+    fn parameter_edits(
         &self,
         tokens: &Tokens<'_>,
         mentions: &NameReferences,
@@ -519,24 +524,24 @@ impl FunctionCall<'_, '_> {
             edits.replace(tokens.span(candidate.tokens.clone()), text);
         }
         for probe in candidates.iter().filter(|candidate| candidate.is_probe) {
-            edits.append(tokens, probe.tokens.end - 1, " IS NULL ".to_owned());
+            edits.insert_after(tokens, probe.tokens.end - 1, " IS NULL ".to_owned());
         }
-        for (location, name) in &mentions.items {
-            let Some(start) = tokens.at(*location) else { continue };
+        for (location, name) in &mentions.unaliased_targets {
+            let Some(start) = tokens.token_index(*location) else { continue };
             let mut namesakes =
                 replaced().filter(|candidate| candidate.tokens.start >= start && candidate.names.last() == Some(name));
             if let Some(first) = namesakes.next()
                 && let end = tokens.target_end(start)
                 && first.tokens.start < end
             {
-                edits.append(tokens, end - 1, format!(" AS {} ", quoted(name)));
+                edits.insert_after(tokens, end - 1, format!(" AS {} ", quoted(name)));
             }
         }
         if let Some(name) = &mentions.cursor
             && let Some((id, _)) = program.lookup(scope, &[name.as_str()])
             && let (oid::REFCURSOR, Value::Text(cursor)) = (self.type_of(id).0, &self.values[id])
-            && let Some(at) =
-                (0..tokens.all.len()).find(|at| tokens.is(*at, &["current"]) && tokens.is(at + 1, &["of"]))
+            && let Some(at) = (0..tokens.all.len())
+                .find(|at| tokens.is_any_of(*at, &["current"]) && tokens.is_any_of(at + 1, &["of"]))
         {
             edits.replace(tokens.span(at + 2..at + 3), format!(" {} ", quoted(cursor)));
             binding.cursor = Some((id, self.values[id].clone()));

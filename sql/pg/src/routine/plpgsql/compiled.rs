@@ -17,13 +17,13 @@ use rupg_types::{Value, oid};
 use super::{query::BoundQuery, types::RowShape};
 use crate::{
     Runtime,
-    compat::{call_types, column_definitions::Field},
+    compat::{call_types, column_definitions::ResultColumn},
     oids::PLPGSQL,
     parse::{
         parsed::not_yet,
         plpgsql::{self as parser, DeclaredTypes},
     },
-    routine::frame::Frame,
+    routine::frame::CallFrame,
 };
 
 /// The number of functions at which a thread's cache is emptied.
@@ -47,11 +47,11 @@ pub(in crate::routine) fn clear_cache() {
 #[derive(Default)]
 struct FunctionVariant {
     /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
-    session: Option<i32>,
-    arguments: Vec<u32>,
+    session_pid: Option<i32>,
+    argument_types: Vec<u32>,
     /// The oid of the collation that the arguments of the call have in common, unless it is the default.
     collation: Option<u32>,
-    trigger: Option<u32>,
+    trigger_oid: Option<u32>,
 }
 
 /// A parsed function with its analysed statements.
@@ -72,15 +72,15 @@ pub(super) struct CompiledFunction {
     pub output_row: Option<Rc<RowShape>>,
     /// The analysed forms of each SQL text, by its number, the last used first.
     pub queries: Vec<RefCell<Vec<Rc<BoundQuery>>>>,
-    form: FunctionVariant,
+    variant: FunctionVariant,
     /// `None` for the code of DO.
     definition: Option<Function>,
-    declared: DeclaredTypes,
+    declared_types: DeclaredTypes,
     /// The generations of the catalog views in which `declared` has been checked.
-    checked: RefCell<VecDeque<u64>>,
+    checked_generations: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
-    table: RefCell<Option<Rc<RowShape>>>,
-    /// The last argument of [`CompiledFunction::type_structure`], with its result.
+    trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
+    /// The last argument of [`CompiledFunction::domain_and_element_type`], with its result.
     last_structure: Cell<(u32, (bool, u32))>,
 }
 
@@ -107,8 +107,8 @@ fn is_same_definition(one: &Function, other: &Function) -> bool {
 impl CompiledFunction {
     /// Returns the parsed form of a function, for these types of its arguments and its result and this collation, or
     /// for a trigger.
-    pub(super) fn of(
-        frame: &Frame<'_>,
+    pub(super) fn get_or_compile(
+        frame: &CallFrame<'_>,
         function: &Function,
         arguments: &[u32],
         result_type: u32,
@@ -118,9 +118,9 @@ impl CompiledFunction {
         let runtime = frame.runtime();
         let session = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
         let is_form = |function: &CompiledFunction| {
-            (function.form.session, function.form.collation, function.form.trigger, function.gives)
+            (function.variant.session_pid, function.variant.collation, function.variant.trigger_oid, function.gives)
                 == (session, collation, trigger, result_type)
-                && function.form.arguments == arguments
+                && function.variant.argument_types == arguments
         };
         let cached =
             FUNCTIONS.with_borrow(|all| all.get(&function.oid)?.iter().find(|compiled| is_form(compiled)).cloned());
@@ -130,8 +130,13 @@ impl CompiledFunction {
         {
             return Ok(cached);
         }
-        let form = FunctionVariant { session, arguments: arguments.to_vec(), collation, trigger };
-        let compiled = Rc::new(CompiledFunction::function(frame, function, form, result_type)?);
+        let form = FunctionVariant {
+            session_pid: session,
+            argument_types: arguments.to_vec(),
+            collation,
+            trigger_oid: trigger,
+        };
+        let compiled = Rc::new(CompiledFunction::compile_function(frame, function, form, result_type)?);
         FUNCTIONS.with_borrow_mut(|all| {
             if all.len() >= MAX_FUNCTIONS {
                 all.clear();
@@ -145,15 +150,15 @@ impl CompiledFunction {
     }
 
     /// Parses the code of DO, which is not cached.
-    pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
+    pub(super) fn compile_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
         CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
     }
 
-    fn parse(frame: &Frame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
+    fn parse(frame: &CallFrame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
         let runtime = frame.runtime();
         runtime.activate();
-        let parsed = parser::program(source, signature, &*runtime, checks_syntax);
-        let (program, declared) = parsed.map_err(|error| parser::in_source(error, source))?;
+        let parsed = parser::parse_body(source, signature, &*runtime, checks_syntax);
+        let (program, declared) = parsed.map_err(|error| parser::with_internal_query(error, source))?;
         Ok(CompiledFunction {
             name: signature.name.as_str().into(),
             gives: oid::VOID,
@@ -163,41 +168,51 @@ impl CompiledFunction {
             outputs: Vec::new(),
             output_row: None,
             queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
-            form: FunctionVariant::default(),
+            variant: FunctionVariant::default(),
             definition: None,
-            declared,
-            checked: RefCell::new([frame.generation()].into()),
-            table: RefCell::default(),
+            declared_types: declared,
+            checked_generations: RefCell::new([frame.generation()].into()),
+            trigger_row_shape: RefCell::default(),
             last_structure: Cell::default(),
             program,
         })
     }
 
-    fn function(frame: &Frame<'_>, function: &Function, form: FunctionVariant, result_type: u32) -> Result<Self> {
+    fn compile_function(
+        frame: &CallFrame<'_>,
+        function: &Function,
+        form: FunctionVariant,
+        result_type: u32,
+    ) -> Result<Self> {
         if function.lang != PLPGSQL {
             return Err(not_yet("a function in this language"));
         }
-        if matches!(function.rettype, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger.is_none() {
+        if matches!(function.rettype, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger_oid.is_none() {
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
             return Err(
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );
         }
-        let (runtime, mut parameters) = (frame.runtime(), call_types::parameters(function, &form.arguments)?);
+        let (runtime, mut parameters) =
+            (frame.runtime(), call_types::resolve_parameter_types(function, &form.argument_types)?);
         if parameters.is_empty() {
             parameters.clone_from(&function.argtypes);
         }
         let mode = |at: &usize| function.argmodes.get(*at).copied().unwrap_or(b'i');
         let inputs = Vec::from_iter((0..parameters.len()).filter(|at| !matches!(mode(at), b'o' | b't')));
         let outputs = Vec::from_iter((0..parameters.len()).filter(|at| parser::is_output(mode(at))));
-        for (at, argument_type) in inputs.iter().zip(&form.arguments) {
+        for (at, argument_type) in inputs.iter().zip(&form.argument_types) {
             if types::is_polymorphic(parameters[*at]) {
                 parameters[*at] = *argument_type;
             }
         }
         let fields = Vec::from_iter(outputs.iter().enumerate().map(|(number, at)| {
             let name = function.argnames.get(*at).filter(|name| !name.is_empty()).cloned();
-            Field { name: name.unwrap_or_else(|| format!("column{}", number + 1)), oid: parameters[*at], type_mod: -1 }
+            ResultColumn {
+                name: name.unwrap_or_else(|| format!("column{}", number + 1)),
+                oid: parameters[*at],
+                type_mod: -1,
+            }
         }));
         let has_row = fields.len() > 1 || (function.kind == b'p' && !fields.is_empty());
         let signature = parser::signature(function, &parameters, result_type, options(&runtime));
@@ -209,26 +224,26 @@ impl CompiledFunction {
             inputs,
             outputs,
             output_row: has_row.then(|| RowShape::new(oid::RECORD, fields)),
-            form,
+            variant: form,
             definition: Some(function.clone()),
             ..parsed
         })
     }
 
     /// Returns whether the declared types still mean the same. One that has left the search path is kept.
-    fn has_same_types(&self, frame: &Frame<'_>) -> bool {
+    fn has_same_types(&self, frame: &CallFrame<'_>) -> bool {
         let generation = frame.generation();
-        if self.declared.is_empty() || self.checked.borrow().contains(&generation) {
+        if self.declared_types.is_empty() || self.checked_generations.borrow().contains(&generation) {
             return true;
         }
         let runtime = frame.runtime();
         runtime.activate();
-        let is_same = self.declared.iter().all(|(name, before)| match parser::declared_type(name, &*runtime) {
+        let is_same = self.declared_types.iter().all(|(name, before)| match parser::declared_type(name, &*runtime) {
             Ok(Some(now)) => *before == Some(now),
             _ => before.is_none_or(|before| types::row(before.oid).is_some()),
         });
         if is_same {
-            let mut checked = self.checked.borrow_mut();
+            let mut checked = self.checked_generations.borrow_mut();
             checked.truncate(MAX_CHECKED_VIEWS - 1);
             checked.push_front(generation);
         }
@@ -238,14 +253,14 @@ impl CompiledFunction {
     /// Returns the oid of a variable's collation: the declared one, or else that of the call. 0 if neither is set.
     pub(super) fn collation_of(&self, id: VariableId) -> u32 {
         match self.program.variables[id].data_type.collation {
-            0 => self.form.collation.unwrap_or(0),
+            0 => self.variant.collation.unwrap_or(0),
             declared => declared,
         }
     }
 
     /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
     /// while the type exists.
-    pub(super) fn type_structure(&self, type_oid: u32) -> (bool, u32) {
+    pub(super) fn domain_and_element_type(&self, type_oid: u32) -> (bool, u32) {
         if self.last_structure.get().0 != type_oid {
             self.last_structure.set((type_oid, (types::base(type_oid) != type_oid, types::element(type_oid))));
         }
@@ -253,7 +268,7 @@ impl CompiledFunction {
     }
 
     /// Returns the row type of a trigger's table.
-    pub(super) fn table_shape(&self, frame: &Frame<'_>, table: &Relation) -> Rc<RowShape> {
+    pub(super) fn table_shape(&self, frame: &CallFrame<'_>, table: &Relation) -> Rc<RowShape> {
         let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
         let is_current = |shape: &Rc<RowShape>| {
             (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
@@ -261,9 +276,9 @@ impl CompiledFunction {
                     field.name == *name && (field.oid, field.type_mod) == (column_type, type_mod)
                 })
         };
-        let mut cached = self.table.borrow_mut();
+        let mut cached = self.trigger_row_shape.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| {
-            let fields = columns().map(|(name, oid, type_mod)| Field { name: name.clone(), oid, type_mod });
+            let fields = columns().map(|(name, oid, type_mod)| ResultColumn { name: name.clone(), oid, type_mod });
             RowShape::of_relation(frame, table.row_type, table.oid, fields.collect())
         });
         Rc::clone(cached.insert(shape))

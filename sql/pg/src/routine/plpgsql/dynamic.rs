@@ -13,17 +13,17 @@ use rupg_types::{Value, oid};
 
 use super::{
     FunctionCall,
-    bind::Parameter,
-    query::{Query, RowConsumer, RowSource, in_sql, parse_one, with_statement},
+    bind::VariableParameter,
+    query::{AnalysedQuery, RowConsumer, RowSource, parse_one, with_sql_context, with_statement},
     types::{RowShape, TypedValue},
 };
 use crate::{
     DeclareCursor, Explain, Fetch, Kind, ParsedStatement, Statement,
     analyze::{
         compat::utility_parameters::{self, Argument},
-        privileges::Authorship,
+        privileges::StatementOrigin,
     },
-    compat::column_definitions::Field,
+    compat::column_definitions::ResultColumn,
     ddl::Utility,
     functions::host::RowBatch,
     parse::{
@@ -33,7 +33,7 @@ use crate::{
     },
     routine::{
         cache::PreparedStatement,
-        frame::{Frame, command_name},
+        frame::{CallFrame, command_name},
         stack::StackGuard,
     },
     runtime::may_contain_time,
@@ -45,14 +45,14 @@ const MAX_DYNAMIC_QUERIES: usize = 16;
 const MAX_DYNAMIC_BYTES: usize = 4096;
 
 /// A statement of EXECUTE: its text, the types of its parameters, and its analysed form.
-type DynamicQuery = (Rc<str>, Vec<u32>, Rc<Query>);
+type DynamicQuery = (Rc<str>, Vec<u32>, Rc<AnalysedQuery>);
 
 /// The latest statements of EXECUTE that another analysis would not change, the newest first.
 #[derive(Default)]
 pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 
 impl DynamicQueries {
-    fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<Query>> {
+    fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<AnalysedQuery>> {
         let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
         all.iter()
             .find(|(cached_text, cached_types, _)| **cached_text == *text && cached_types.iter().eq(types()))
@@ -60,7 +60,7 @@ impl DynamicQueries {
     }
 
     /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
-    fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<Query>) {
+    fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<AnalysedQuery>) {
         let is_time = |expr: &Expr| expr.as_const().is_some() && may_contain_time(expr.ty);
         let mut is_stable = text.len() <= MAX_DYNAMIC_BYTES && !query.statements().any(Statement::calls_users);
         for statement in query.statements() {
@@ -77,26 +77,26 @@ impl DynamicQueries {
     }
 }
 
-fn source_of(query: Rc<Query>, values: &[TypedValue]) -> RowSource {
+fn source_of(query: Rc<AnalysedQuery>, values: &[TypedValue]) -> RowSource {
     RowSource::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
 }
 
 /// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
 pub(super) fn execute(
-    frame: &Frame<'_>,
+    frame: &CallFrame<'_>,
     text: &Rc<str>,
     values: &[TypedValue],
     purpose: RowConsumer,
 ) -> Result<RowSource> {
     // The name of a transition table means something else in each trigger.
-    let is_shared = frame.runtime().call_scope().tables.is_empty();
+    let is_shared = frame.runtime().call_scope().transition_tables.is_empty();
     if is_shared && let Some(query) = frame.view().dynamic_queries.get(text, values) {
         purpose.check(&query, text)?;
-        if in_sql(SqlMode::Statement, text, || query.lock(frame))? {
+        if with_sql_context(SqlMode::Statement, text, || query.lock(frame))? {
             return Ok(source_of(query, values));
         }
     }
-    let statements = in_sql(SqlMode::Statement, text, || parse(text))?;
+    let statements = with_sql_context(SqlMode::Statement, text, || parse(text))?;
     match purpose {
         _ if statements.len() == 1 => {}
         RowConsumer::Execute => {}
@@ -111,12 +111,12 @@ pub(super) fn execute(
     }
     let mut source = RowSource::Count(0);
     for parsed in &statements {
-        in_sql(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
+        with_sql_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
         source = if parsed.kind() == Kind::Rows {
-            in_sql(SqlMode::Statement, text, || query(frame, parsed, values))?
+            with_sql_context(SqlMode::Statement, text, || analyse_and_lock(frame, parsed, values))?
         } else {
             check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
-            in_sql(SqlMode::Statement, text, || utility(frame, parsed, values, false))?
+            with_sql_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, false))?
         };
         if let RowSource::Query(query, _) = &source {
             purpose.check(query, text)?;
@@ -129,11 +129,15 @@ pub(super) fn execute(
 }
 
 /// Analyses a query whose parameters have these values, and locks its tables.
-pub(super) fn query(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue]) -> Result<RowSource> {
-    frame.cover(parsed.text())?;
+pub(super) fn analyse_and_lock(
+    frame: &CallFrame<'_>,
+    parsed: &ParsedStatement,
+    values: &[TypedValue],
+) -> Result<RowSource> {
+    frame.lock_and_register(parsed.text())?;
     let types = Vec::from_iter(values.iter().map(|typed| typed.oid));
     loop {
-        let query = Query::new(frame, parsed, Query::analyse(frame, parsed, &types)?, true)?;
+        let query = AnalysedQuery::new(frame, parsed, AnalysedQuery::analyse(frame, parsed, &types)?, true)?;
         if query.lock(frame)? {
             return Ok(source_of(Rc::new(query), values));
         }
@@ -146,8 +150,10 @@ fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &
     match &parsed.node {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
-        _ if parsed.select_into().is_some() => purpose.check_without_rows("SELECT INTO", parsed.text()),
-        _ if purpose != RowConsumer::Execute => purpose.check_without_rows(&command_name(parsed.text()), parsed.text()),
+        _ if parsed.select_into().is_some() => purpose.check_rows_not_needed("SELECT INTO", parsed.text()),
+        _ if purpose != RowConsumer::Execute => {
+            purpose.check_rows_not_needed(&command_name(parsed.text()), parsed.text())
+        }
         Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
@@ -157,19 +163,25 @@ fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &
 }
 
 /// Runs a utility statement whose parameters have these values. With `may_commit`, a DO may end the transaction.
-fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], may_commit: bool) -> Result<RowSource> {
+fn execute_utility(
+    frame: &CallFrame<'_>,
+    parsed: &ParsedStatement,
+    values: &[TypedValue],
+    may_commit: bool,
+) -> Result<RowSource> {
     let runtime = frame.runtime();
     let check_writes = |command: &str| runtime.call_scope().check_writes(command);
     let source = match &parsed.node {
         Node::DoStmt(statement) => {
             check_writes("DO")?;
-            let (code, scope) = (inline_code(statement)?, runtime.call_scope().of_function(true, may_commit));
-            let result = StackGuard::run(|| super::inline(&Frame::new(&runtime, &scope, Some(code))?, code, true));
+            let (code, scope) = (inline_code(statement)?, runtime.call_scope().for_function(true, may_commit));
+            let result =
+                StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope, Some(code))?, code, true));
             result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
         }
         Node::ExplainStmt(statement) => {
             check_writes("EXPLAIN")?;
-            explain(frame, statement, &with_constants(frame, parsed.text(), values)?)
+            explain(frame, statement, &inline_parameters(frame, parsed.text(), values)?)
         }
         Node::VariableShowStmt(show) => {
             check_writes("SHOW")?;
@@ -180,7 +192,7 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], m
                     format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
                 }
             };
-            query(frame, &parse_one(&text)?, &[])
+            analyse_and_lock(frame, &parse_one(&text)?, &[])
         }
         Node::FetchStmt(_) => {
             let (fetch, session) = (Fetch::parse(parsed.text())?, frame.session()?);
@@ -196,7 +208,7 @@ fn utility(frame: &Frame<'_>, parsed: &ParsedStatement, values: &[TypedValue], m
             Ok(RowSource::Rows(shape, rows))
         }
         Node::ExecuteStmt(statement) => prepared_statement(frame, statement, parsed.text()),
-        _ => frame.run_utility(&with_constants(frame, parsed.text(), values)?).map(RowSource::Count),
+        _ => frame.run_utility(&inline_parameters(frame, parsed.text(), values)?).map(RowSource::Count),
     };
     // A position would refer to a text that the function has not written.
     source.map_err(|error| error.with_position(None))
@@ -215,7 +227,7 @@ fn inner_statement(statement: &Node) -> Option<&Node> {
 }
 
 /// Returns the text of a utility statement with the values of its parameters written as constants.
-fn with_constants(frame: &Frame<'_>, text: &str, values: &[TypedValue]) -> Result<String> {
+fn inline_parameters(frame: &CallFrame<'_>, text: &str, values: &[TypedValue]) -> Result<String> {
     let parsed = if values.is_empty() { None } else { Some(parse_one(text)?) };
     let Some(inner) = parsed.as_ref().and_then(|parsed| inner_statement(&parsed.node)) else {
         return Ok(text.to_owned());
@@ -225,14 +237,14 @@ fn with_constants(frame: &Frame<'_>, text: &str, values: &[TypedValue]) -> Resul
         type_mod: argument.type_mod,
         value: argument.value.clone(),
     });
-    let (arguments, runtime) = (utility_parameters::numbered(arguments), frame.runtime());
+    let (arguments, runtime) = (utility_parameters::positional_arguments(arguments), frame.runtime());
     let text = utility_parameters::substitute(text, inner.clone(), &arguments, &runtime);
     runtime.activate();
     text
 }
 
 /// Runs EXPLAIN. Fails with 0A000 if it reads a transition table, because the session runs it outside of the trigger.
-fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
+fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
     let (runtime, mut reads_transition) = (frame.runtime(), false);
     if let Some(outer) = &statement.query {
         each_node(&mut inner_statement(outer).unwrap_or(outer).clone(), &mut |node| {
@@ -256,13 +268,13 @@ fn explain(frame: &Frame<'_>, statement: &ExplainStmt, text: &str) -> Result<Row
         _ => oid::TEXT,
     };
     let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
-    let column = Field { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
+    let column = ResultColumn { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
     frame.refresh().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
 }
 
 /// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
 /// arguments.
-fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) -> Result<RowSource> {
+fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt, text: &str) -> Result<RowSource> {
     let name = statement.name.as_deref().unwrap_or_default();
     let (source, types) = frame.session()?.prepared_statement(name)?;
     if !types.is_empty() && types.len() != statement.params.len() {
@@ -274,12 +286,13 @@ fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) ->
     if parsed.kind() != Kind::Rows {
         return Err(not_yet("EXECUTE of a statement that is no query or change"));
     }
-    frame.cover(&format!("{source}\n; {text}"))?;
+    frame.lock_and_register(&format!("{source}\n; {text}"))?;
     let runtime = frame.runtime();
     let arguments = rupg_analyze::execute_params(&statement.params, &types, &*runtime)?;
-    let arguments = PreparedStatement::new(Statement::of_function(arguments, &Authorship::User, &runtime)?, &runtime)?;
+    let arguments =
+        PreparedStatement::new(Statement::from_function_query(arguments, &StatementOrigin::User, &runtime)?, &runtime)?;
     let values = frame.run(&arguments, &[], None)?.pop().unwrap_or_default();
-    query(
+    analyse_and_lock(
         frame,
         &parsed,
         &Vec::from_iter(
@@ -290,7 +303,7 @@ fn prepared_statement(frame: &Frame<'_>, statement: &ExecuteStmt, text: &str) ->
 
 /// Returns the query within a utility statement, preceded by blanks so that it keeps its offset in `text`. Returns
 /// `None` if the statement has no query that takes variables.
-fn isolated_query(text: &str, database: &str) -> Result<Option<String>> {
+fn inner_query_text(text: &str, database: &str) -> Result<Option<String>> {
     let parsed = parse_one(text)?;
     let (characters, inner) = match &parsed.node {
         _ if parsed.kind() == Kind::Rows => return Ok(Some(text.to_owned())),
@@ -303,19 +316,19 @@ fn isolated_query(text: &str, database: &str) -> Result<Option<String>> {
         _ => return Ok(None),
     };
     let offset = text.chars().take(characters).map(char::len_utf8).sum();
-    Ok(isolated_query(&inner, database)?.map(|query| " ".repeat(offset) + &query))
+    Ok(inner_query_text(&inner, database)?.map(|query| " ".repeat(offset) + &query))
 }
 
 impl FunctionCall<'_, '_> {
     /// Runs a utility statement of the body.
-    pub(super) fn utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
+    pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
         let (parsed, values) = with_statement(sql, |text, parsed| {
-            let Some(query) = isolated_query(text, &self.frame.runtime().session_snapshot.database)? else {
+            let Some(query) = inner_query_text(text, &self.frame.runtime().session_snapshot.database)? else {
                 return Ok((parsed, Vec::new()));
             };
-            let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
+            let analyse = |text: &str, types: &[u32]| AnalysedQuery::analyse(self.frame, &parse_one(text)?, types);
             let (_, binding, edits) = self.bind(&query, parse_one(&query)?.node, sql.scope, analyse)?;
-            let typed = |(value, argument): (Value, &Parameter)| TypedValue {
+            let typed = |(value, argument): (Value, &VariableParameter)| TypedValue {
                 value,
                 oid: argument.oid,
                 type_mod: argument.type_mod,
@@ -324,6 +337,6 @@ impl FunctionCall<'_, '_> {
             Ok((edits.apply(text).map_or(Ok(parsed), |text| parse_one(&text))?, values))
         })?;
         check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
-        in_sql(sql.mode, &sql.text, || utility(self.frame, &parsed, &values, true))
+        with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &values, true))
     }
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     eval::overwrite,
     functions::host::invalid_termination,
-    parse::plpgsql::{condition_states, error_of, extra_check, report_of},
+    parse::plpgsql::{condition_states, error_to_report, extra_check_level, report_to_error},
 };
 
 impl Host for FunctionCall<'_, '_> {
@@ -24,10 +24,10 @@ impl Host for FunctionCall<'_, '_> {
     type Rows = LoopRows;
 
     fn error(report: Report) -> Error {
-        error_of(report)
+        report_to_error(report)
     }
     fn report(error: &Error) -> Report {
-        report_of(error)
+        error_to_report(error)
     }
     fn with_context(error: Error, line: String) -> Error {
         error.with_position(None).with_context(line)
@@ -55,7 +55,7 @@ impl Host for FunctionCall<'_, '_> {
     fn extra_check(&self, name: &str) -> Option<ExtraCheck> {
         let runtime = self.frame.runtime();
         let now = runtime.host().value_settings();
-        extra_check(name, now.as_ref().map_or(&runtime.session_snapshot.extensions, |now| &now.extensions))
+        extra_check_level(name, now.as_ref().map_or(&runtime.session_snapshot.extensions, |now| &now.extensions))
     }
     fn notify(&self, level: plpgsql::Level, report: Report) -> Result<()> {
         let level = match level {
@@ -65,7 +65,7 @@ impl Host for FunctionCall<'_, '_> {
             plpgsql::Level::Notice => Level::Notice,
             plpgsql::Level::Warning => Level::Warning,
         };
-        let (host, notice) = (self.frame.runtime().host(), error_of(report).with_level(level));
+        let (host, notice) = (self.frame.runtime().host(), report_to_error(report).with_level(level));
         host.check_notice(&notice).map(|()| host.notice(notice))
     }
 
@@ -94,7 +94,7 @@ impl Host for FunctionCall<'_, '_> {
     }
     #[inline]
     fn is_true(&mut self, condition: &Sql) -> Result<bool> {
-        self.truth_of(condition)
+        self.eval_condition(condition)
     }
     fn integer(&self, value: TypedValue) -> Result<Option<i32>> {
         Ok(if let Value::Int4(number) = cast(self.frame, value, oid::INT4, -1)? { Some(number) } else { None })
@@ -112,7 +112,7 @@ impl Host for FunctionCall<'_, '_> {
     }
 
     fn execute(&mut self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
-        self.outcome(command, limit)
+        self.run_for_first_row(command, limit)
     }
     fn describe_parameters(&mut self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
         self.list_parameters(command)
@@ -143,7 +143,7 @@ impl Host for FunctionCall<'_, '_> {
         command: &Command<'_, TypedValue>,
         scroll: Option<bool>,
     ) -> Result<String> {
-        self.open_named(name, command, scroll)
+        self.open_named_cursor(name, command, scroll)
     }
     fn fetch(&mut self, cursor: &str, motion: (Direction, i64), destination: Option<&Destination>) -> Result<u64> {
         self.move_cursor(cursor, motion, destination)
@@ -156,11 +156,11 @@ impl Host for FunctionCall<'_, '_> {
         self.check_is_row(value)
     }
     fn return_next(&mut self, expression: Option<&Sql>) -> Result<()> {
-        let value = expression.map(|expression| self.next_result(expression)).transpose()?;
+        let value = expression.map(|expression| self.eval_return_next(expression)).transpose()?;
         self.add_result(value)
     }
     fn return_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
-        self.add_query(command)
+        self.add_query_rows(command)
     }
     fn finish(&mut self, value: Option<TypedValue>) -> Result<()> {
         if self.function.is_set { Ok(()) } else { self.add_result(value) }

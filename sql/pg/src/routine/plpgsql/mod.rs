@@ -34,10 +34,10 @@ use self::{
     types::{RowShape, TypedValue},
 };
 pub(super) use self::{compiled::clear_cache, dynamic::DynamicQueries, results::ResultSet, types::TypeCache};
-use super::frame::Frame;
+use super::frame::CallFrame;
 use crate::{
     Statement,
-    compat::column_definitions::Field,
+    compat::column_definitions::ResultColumn,
     functions::{
         collations,
         trigger_functions::{SystemColumns, TriggerCall},
@@ -46,7 +46,7 @@ use crate::{
 
 /// One running call of a function.
 struct FunctionCall<'a, 'b> {
-    frame: &'a Frame<'b>,
+    frame: &'a CallFrame<'b>,
     function: &'a CompiledFunction,
     /// The values of the variables. A simple expression reads them in place, as its registers.
     values: Vec<Value>,
@@ -56,16 +56,25 @@ struct FunctionCall<'a, 'b> {
     /// The number of running FOR loops over a statement that writes.
     writing_loops: usize,
     /// The statement of the cursor that was fetched from last, with its columns.
-    fetched: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
+    last_fetched_statement: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
     /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
     system_columns: &'a [SystemColumns],
 }
 
 impl<'a, 'b> FunctionCall<'a, 'b> {
-    fn new(frame: &'a Frame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
+    fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
         let count = function.program.variables.len();
         let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
-        FunctionCall { frame, function, values, shapes, results, writing_loops: 0, fetched: None, system_columns: &[] }
+        FunctionCall {
+            frame,
+            function,
+            values,
+            shapes,
+            results,
+            writing_loops: 0,
+            last_fetched_statement: None,
+            system_columns: &[],
+        }
     }
 
     fn run(mut self) -> Result<ResultSet> {
@@ -77,18 +86,18 @@ impl<'a, 'b> FunctionCall<'a, 'b> {
 
 /// Runs a function or a procedure. `types` are those of the arguments and of the result, and `list` is the column
 /// definition list of a call in FROM.
-pub(super) fn function(
-    frame: &Frame<'_>,
+pub(super) fn run_function(
+    frame: &CallFrame<'_>,
     known_function: &Function,
     types: &[u32],
     result_type: u32,
     arguments: &[Value],
-    list: Option<Vec<Field>>,
+    list: Option<Vec<ResultColumn>>,
 ) -> Result<ResultSet> {
-    let collation = collations::of_routine(known_function.argtypes.len(), types).1;
+    let collation = collations::split_routine_collation(known_function.argtypes.len(), types).1;
     let types = types.get(..known_function.argtypes.len()).unwrap_or(types);
-    let function = CompiledFunction::of(frame, known_function, types, result_type, collation, None)?;
-    let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, list)?);
+    let function = CompiledFunction::get_or_compile(frame, known_function, types, result_type, collation, None)?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, list)?);
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function
         .inputs
@@ -108,14 +117,14 @@ pub(super) fn function(
 }
 
 /// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
-pub(super) fn inline(frame: &Frame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
-    let function = CompiledFunction::inline(frame, code, checks_syntax)?;
-    FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?).run()
+pub(super) fn run_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
+    let function = CompiledFunction::compile_inline(frame, code, checks_syntax)?;
+    FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?).run()
 }
 
 /// Runs a trigger function. Returns its row, or `None` for NULL.
-pub(super) fn trigger(
-    frame: &Frame<'_>,
+pub(super) fn run_trigger(
+    frame: &CallFrame<'_>,
     known_function: &Function,
     event: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
@@ -125,11 +134,11 @@ pub(super) fn trigger(
         let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
         generated.for_each(|(value, _)| *value = Value::Null);
     }
-    let function = CompiledFunction::of(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;
+    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;
     let shape = function.table_shape(frame, table);
-    let mut call = FunctionCall::new(frame, &function, CallResult::of_trigger(Rc::clone(&shape)));
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
-    let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.row(row)));
+    let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.make_row(row)));
     let arguments = Vec::from_iter(trigger.args.iter().map(|argument| Some(Value::Text(argument.clone()))));
     let values: [Value; crate::parse::plpgsql::TRIGGER_VARIABLES.len()] = [
         new,
@@ -154,9 +163,9 @@ pub(super) fn trigger(
 }
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
-pub(super) fn event_trigger(frame: &Frame<'_>, known_function: &Function, variables: [&str; 2]) -> Result<()> {
-    let function = CompiledFunction::of(frame, known_function, &[], oid::VOID, None, Some(0))?;
-    let mut call = FunctionCall::new(frame, &function, CallResult::of_function(frame, &function, None)?);
+pub(super) fn run_event_trigger(frame: &CallFrame<'_>, known_function: &Function, variables: [&str; 2]) -> Result<()> {
+    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::VOID, None, Some(0))?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
     call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
     call.run().map(drop)
 }

@@ -30,8 +30,8 @@ use crate::{
     eval::{self, ColumnId, Environment, Scalar, SubplanId, fast_path},
     functions::{host::RowSink, overrides},
     oids::{self, SQL},
-    parse::{newer_keywords, parsed::parse, plpgsql::in_source, tokens::Edits, walk::visit},
-    routine::{cache::PreparedStatement, frame::Frame},
+    parse::{newer_keywords, parsed::parse, plpgsql::with_internal_query, tokens::Edits, walk::visit},
+    routine::{cache::PreparedStatement, frame::CallFrame},
 };
 
 /// The most analysed forms of one statement that are kept: for other users, search paths or types of records.
@@ -52,11 +52,11 @@ const OBJECT_TYPES: [u32; 9] = [
 ];
 
 /// An analysed query, write or CALL.
-pub(super) struct Query {
+pub(super) struct AnalysedQuery {
     /// The statement itself, or what rules have made of it.
     parts: Vec<Rc<PreparedStatement>>,
     /// The part that yields the rows and the count; `None` if rules have removed it.
-    main: Option<usize>,
+    main_part: Option<usize>,
     /// The columns of the result; `None` if the statement returns no rows by its form.
     pub columns: Option<Rc<RowShape>>,
     pub kind: CommandKind,
@@ -68,16 +68,16 @@ pub(super) struct Query {
     tag: &'static str,
 }
 
-impl Query {
+impl AnalysedQuery {
     /// Analyses a statement with parameters of these types, as the session analyses one from its client.
     pub(super) fn analyse(
-        frame: &Frame<'_>,
+        frame: &CallFrame<'_>,
         parsed: &ParsedStatement,
         types: &[u32],
     ) -> Result<Vec<(Statement, bool)>> {
         let (runtime, session_snapshot) = (frame.runtime(), frame.session_snapshot());
-        let names = runtime.shared_names()?;
-        let statements = runtime.call_scope().analysing(|| {
+        let names = runtime.shared_catalog()?;
+        let statements = runtime.call_scope().with_transition_tables(|| {
             match Statement::by_rules(parsed, Arc::clone(names), types, false, &session_snapshot)? {
                 Some((products, ..)) => Ok(products),
                 None => Statement::new(parsed, Arc::clone(names), types, false, &session_snapshot)
@@ -88,10 +88,10 @@ impl Query {
         statements
     }
 
-    /// Prepares the result of [`Query::analyse`] for running. `is_dynamic` is true for EXECUTE. Fails with 42501 if a
+    /// Prepares the result of [`AnalysedQuery::analyse`] for running. `is_dynamic` is true for EXECUTE. Fails with 42501 if a
     /// privilege is missing.
     pub(super) fn new(
-        frame: &Frame<'_>,
+        frame: &CallFrame<'_>,
         parsed: &ParsedStatement,
         statements: Vec<(Statement, bool)>,
         is_dynamic: bool,
@@ -115,7 +115,7 @@ impl Query {
         };
         let prepare = |(statement, _): (Statement, bool)| {
             statement.check_privileges()?;
-            PreparedStatement::of_kind(statement, is_dynamic, &frame.runtime())
+            PreparedStatement::prepare(statement, is_dynamic, &frame.runtime())
         };
         let has_effects = statements
             .iter()
@@ -123,7 +123,7 @@ impl Query {
         let reads_catalog =
             statements.iter().any(|(candidate, _)| candidate.relations().into_iter().any(oids::is_system));
         let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
-        Ok(Query { parts, main, columns, kind, has_effects, reads_catalog, tag })
+        Ok(AnalysedQuery { parts, main_part: main, columns, kind, has_effects, reads_catalog, tag })
     }
 
     /// Returns the analysed statements.
@@ -132,12 +132,12 @@ impl Query {
     }
 
     /// Returns the statement, unless rules have made several of it.
-    pub(super) fn single(&self) -> Option<&Rc<PreparedStatement>> {
+    pub(super) fn single_statement(&self) -> Option<&Rc<PreparedStatement>> {
         self.parts.first().filter(|_| self.parts.len() == 1)
     }
 
     /// Takes the table locks. Returns `false` if the catalog has changed, so that the query must be analysed again.
-    pub(super) fn lock(&self, frame: &Frame<'_>) -> Result<bool> {
+    pub(super) fn lock(&self, frame: &CallFrame<'_>) -> Result<bool> {
         for part in &self.parts {
             if !frame.try_lock(part)? {
                 return Ok(false);
@@ -149,14 +149,14 @@ impl Query {
     /// Runs the query, whose tables are locked. Returns the number of rows that it has returned or written.
     pub(super) fn run(
         &self,
-        frame: &Frame<'_>,
+        frame: &CallFrame<'_>,
         parameters: &[Value],
         limit: Option<u64>,
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
         let mut count = 0;
         for (at, part) in self.parts.iter().enumerate() {
-            if self.main == Some(at) {
+            if self.main_part == Some(at) {
                 count = frame.run_into(part, parameters, limit, sink)?;
             } else {
                 frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
@@ -168,35 +168,35 @@ impl Query {
 
 /// A query of a function's body, with its variables as parameters.
 pub(super) struct BoundQuery {
-    query: Rc<Query>,
+    query: Rc<AnalysedQuery>,
     pub binding: VariableBinding,
     /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
     /// parameters that stand for fields.
-    simple: Option<(Scalar, u32, i32)>,
+    simple_expr: Option<(Scalar, u32, i32)>,
     /// The same expression, if it only computes with integers and booleans.
-    arithmetic: Option<IntegerExpr>,
+    integer_expr: Option<IntegerExpr>,
     /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
     pub literal: Option<(String, OnceCell<TypedValue>)>,
     /// If the expression appends to the array in a variable: that variable, and the new element.
     pub append: Option<(VariableId, Scalar)>,
     /// The generation of the catalog view in which the query was last found to be valid.
-    checked: Cell<u64>,
+    checked_generation: Cell<u64>,
     /// The analyser's catalog and the search path at the time of analysis.
     names: Arc<AnalyzerCatalog>,
-    path: Vec<String>,
+    search_path: Vec<String>,
     /// The query may look up objects while it runs, so its analyser's catalog must be up to date.
     looks_up_objects: bool,
 }
 
 impl BoundQuery {
-    fn new(frame: &Frame<'_>, query: Query, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
+    fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
         let runtime = frame.runtime();
-        let simple = match query.single().and_then(|only| only.expressions.as_deref()) {
-            Some([only]) if mode != SqlMode::Statement => Some(on_variables(only.expr().clone(), &binding)),
+        let simple = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
+            Some([only]) if mode != SqlMode::Statement => Some(params_to_variables(only.expr().clone(), &binding)),
             _ => None,
         };
         let append = simple.as_ref().and_then(|expr| match &expr.kind {
-            ExprKind::Func(call) if overrides::original(call.oid) == ARRAY_APPEND => {
+            ExprKind::Func(call) if overrides::original_oid(call.oid) == ARRAY_APPEND => {
                 let [array, element] = &call.args[..] else { return None };
                 let is_exact = array.ty == expr.ty && element.ty == types::element(expr.ty);
                 Some((eval::as_column(array).filter(|_| is_exact)?.index(), Scalar::new(element.clone())))
@@ -204,7 +204,7 @@ impl BoundQuery {
             _ => None,
         });
         let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
-        let arithmetic = simple.as_ref().and_then(IntegerExpr::of);
+        let arithmetic = simple.as_ref().and_then(IntegerExpr::from_expr);
         let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
         let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
         if let Some(session) = runtime.host().statements() {
@@ -214,22 +214,22 @@ impl BoundQuery {
         Ok(BoundQuery {
             query: Rc::new(query),
             binding,
-            simple,
-            arithmetic,
+            simple_expr: simple,
+            integer_expr: arithmetic,
             literal: None,
             append,
-            checked: Cell::new(frame.generation()),
-            names: Arc::clone(runtime.shared_names()?),
-            path: runtime.schemas(),
+            checked_generation: Cell::new(frame.generation()),
+            names: Arc::clone(runtime.shared_catalog()?),
+            search_path: runtime.schemas(),
             looks_up_objects,
         })
     }
 
-    fn is_valid(&self, frame: &Frame<'_>) -> Result<bool> {
+    fn is_valid(&self, frame: &CallFrame<'_>) -> Result<bool> {
         let runtime = frame.runtime();
-        let has_same_names = Arc::ptr_eq(&self.names, runtime.shared_names()?);
+        let has_same_names = Arc::ptr_eq(&self.names, runtime.shared_catalog()?);
         let Some(session) = runtime.host().statements() else {
-            return Ok(has_same_names && self.path == runtime.schemas());
+            return Ok(has_same_names && self.search_path == runtime.schemas());
         };
         for part in &self.query.parts {
             if !session.is_valid(&part.nested, has_same_names || !self.looks_up_objects)? {
@@ -242,7 +242,7 @@ impl BoundQuery {
 }
 
 /// Makes an expression read the variables themselves instead of its parameters.
-fn on_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
+fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
     expr.each_mut(0, &mut |expr, _| {
         let ExprKind::Param(number) = expr.kind else { return false };
         let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
@@ -286,7 +286,7 @@ fn only_literal(parsed: &ParsedStatement) -> Option<String> {
 }
 
 /// Returns whether the input and the output of a type look up an object of the catalog.
-pub(super) fn names_object(type_oid: u32) -> bool {
+pub(super) fn is_object_id_type(type_oid: u32) -> bool {
     let base_oid = types::base(type_oid);
     OBJECT_TYPES.contains(&base_oid) || OBJECT_TYPES.contains(&types::base(types::element(base_oid)))
 }
@@ -305,23 +305,23 @@ fn looks_up_objects(statement: &Statement) -> bool {
     };
     let mut found = statement.query().funcs.iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
     visit(statement.query(), &mut |query| {
-        let mut is_typed = |expr: &Expr, _| names_object(expr.ty).then_some(());
+        let mut is_typed = |expr: &Expr, _| is_object_id_type(expr.ty).then_some(());
         found = found || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_typed).is_some());
     });
     found
 }
 
 /// Runs `work` for an SQL text. An error gets that text as its query if it has a position, and else as its context.
-pub(super) fn in_sql<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(super) fn with_sql_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let _entry = StackEntry::sql(mode, text);
     work().map_err(|error| match (error.position(), error.internal_query().is_some() && error.context().is_none()) {
-        (Some(_), _) => in_source(error, text),
+        (Some(_), _) => with_internal_query(error, text),
         (None, true) => error,
         (None, false) => error.with_context(mode.describe(text)),
     })
 }
 
-/// Returns the mode and the text of a command, for [`in_sql`].
+/// Returns the mode and the text of a command, for [`with_sql_context`].
 pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
     match command {
         Command::Static(sql) => (sql.mode, &sql.text),
@@ -337,11 +337,11 @@ pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
 /// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
 pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&str, ParsedStatement) -> Result<T>) -> Result<T> {
     let written = sql.statement();
-    let quotes: Edits = newer_keywords::quotes(&written);
+    let quotes: Edits = newer_keywords::quoting_edits(&written);
     let text = quotes.apply(&written).unwrap_or(written);
-    in_sql(sql.mode, &sql.text, || {
+    with_sql_context(sql.mode, &sql.text, || {
         parse_one(&text).and_then(|parsed| work(&text, parsed)).map_err(|error| {
-            let error = quotes.locate(error);
+            let error = quotes.map_error_position(error);
             let position = error.position().map(|offset| sql.offset_in_text(offset));
             error.with_position(position)
         })
@@ -360,7 +360,7 @@ pub(super) enum RowConsumer {
 
 impl RowConsumer {
     /// Fails if the caller needs rows. `tag` names the command that returns none, and `text` is its text.
-    pub(super) fn check_without_rows(self, tag: &str, text: &str) -> Result<()> {
+    pub(super) fn check_rows_not_needed(self, tag: &str, text: &str) -> Result<()> {
         match self {
             RowConsumer::Execute => Ok(()),
             RowConsumer::Cursor => {
@@ -373,15 +373,15 @@ impl RowConsumer {
         }
     }
 
-    pub(super) fn check(self, query: &Query, text: &str) -> Result<()> {
-        if query.columns.is_some() { Ok(()) } else { self.check_without_rows(query.tag, text) }
+    pub(super) fn check(self, query: &AnalysedQuery, text: &str) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.tag, text) }
     }
 }
 
 /// A statement that is ready to yield its result.
 pub(super) enum RowSource {
     /// A query whose tables are locked, with the values of its parameters.
-    Query(Rc<Query>, Vec<Value>),
+    Query(Rc<AnalysedQuery>, Vec<Value>),
     /// The rows of a utility statement that has run.
     Rows(Rc<RowShape>, Rows),
     /// The row count of a utility statement that has run and returns no rows.
@@ -398,7 +398,7 @@ impl RowSource {
     }
 
     /// Hands the rows to `sink`, and returns the row count.
-    pub(super) fn run(self, frame: &Frame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
+    pub(super) fn run(self, frame: &CallFrame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
         match self {
             RowSource::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
             RowSource::Rows(_, rows) => {
@@ -410,7 +410,7 @@ impl RowSource {
     }
 
     /// Returns all rows.
-    pub(super) fn collect(self, frame: &Frame<'_>) -> Result<Rows> {
+    pub(super) fn collect(self, frame: &CallFrame<'_>) -> Result<Rows> {
         let mut rows = Rows::new();
         self.run(frame, None, &mut |row| {
             rows.push(row);
@@ -423,22 +423,22 @@ impl RowSource {
 impl FunctionCall<'_, '_> {
     /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
     #[inline]
-    pub(super) fn bound(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+    pub(super) fn bound_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let is_current = |query: &&Rc<BoundQuery>| {
-            query.checked.get() == self.frame.generation() && query.binding.matches_variable_types(self)
+            query.checked_generation.get() == self.frame.generation() && query.binding.matches_variable_types(self)
         };
         let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
-        if last.is_some() { Ok(last) } else { self.revalidated(sql) }
+        if last.is_some() { Ok(last) } else { self.revalidate_query(sql) }
     }
 
     #[cold]
-    fn revalidated(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+    fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let (frame, slot) = (self.frame, &self.function.queries[sql.id]);
         frame.refresh()?;
         let (mut forms, mut found) = (slot.borrow().clone(), None);
         for (at, form) in forms.iter().enumerate() {
             if form.binding.matches_variable_types(self)
-                && (form.checked.get() == frame.generation() || form.is_valid(frame)?)
+                && (form.checked_generation.get() == frame.generation() || form.is_valid(frame)?)
             {
                 found = Some(at);
                 break;
@@ -446,38 +446,39 @@ impl FunctionCall<'_, '_> {
         }
         let bound = match found {
             Some(at) => forms.remove(at),
-            None => match with_statement(sql, |text, parsed| self.analysed(sql, text, parsed))? {
+            None => match with_statement(sql, |text, parsed| self.analyse_sql(sql, text, parsed))? {
                 Some(bound) => Rc::new(bound),
                 None => return Ok(None),
             },
         };
-        bound.checked.set(frame.generation());
+        bound.checked_generation.set(frame.generation());
         forms.truncate(MAX_FORMS - 1);
         forms.insert(0, Rc::clone(&bound));
         slot.replace(forms);
         Ok(Some(bound))
     }
 
-    fn analysed(&self, sql: &Sql, text: &str, parsed: ParsedStatement) -> Result<Option<BoundQuery>> {
+    fn analyse_sql(&self, sql: &Sql, text: &str, parsed: ParsedStatement) -> Result<Option<BoundQuery>> {
         if parsed.kind() != Kind::Rows {
             return Ok(None);
         }
-        let analyse = |text: &str, types: &[u32]| Query::analyse(self.frame, &parse_one(text)?, types);
+        let analyse = |text: &str, types: &[u32]| AnalysedQuery::analyse(self.frame, &parse_one(text)?, types);
         let (statements, binding, _) = self.bind(text, parsed.node.clone(), sql.scope, analyse)?;
-        let query = Query::new(self.frame, &parsed, statements, false).map_err(|error| error.with_position(None))?;
+        let query =
+            AnalysedQuery::new(self.frame, &parsed, statements, false).map_err(|error| error.with_position(None))?;
         let bound = BoundQuery::new(self.frame, query, binding, sql.mode)?;
-        let literal = only_literal(&parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple.is_some());
+        let literal = only_literal(&parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
         Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
     }
 
     #[inline]
-    pub(super) fn expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
-        self.bound(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
+    pub(super) fn bound_expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
+        self.bound_query(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
     }
 
     /// Evaluates a simple expression of `bound`.
     #[inline]
-    pub(super) fn compute(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
+    pub(super) fn eval_simple(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
         let runtime = self.frame.runtime();
         let value =
             expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
@@ -489,20 +490,21 @@ impl FunctionCall<'_, '_> {
 
     /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
     #[inline]
-    pub(super) fn integer_of(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
-        let arithmetic = bound.arithmetic.as_ref().filter(|_| !matches!(bound.simple, Some((_, oid::BOOL, _))))?;
-        fast_path::integer(arithmetic.value(self, &bound.binding)?, type_oid)
+    pub(super) fn eval_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
+        let arithmetic =
+            bound.integer_expr.as_ref().filter(|_| !matches!(bound.simple_expr, Some((_, oid::BOOL, _))))?;
+        fast_path::integer_value(arithmetic.evaluate(self, &bound.binding)?, type_oid)
     }
 
     /// Evaluates a condition. NULL counts as false.
     #[inline]
-    pub(super) fn truth_of(&self, sql: &Sql) -> Result<bool> {
+    pub(super) fn eval_condition(&self, sql: &Sql) -> Result<bool> {
         let value = match sql.variable {
             Some(id) => self.value_of(id),
             None => {
-                let bound = self.expression(sql)?;
-                if let (Some(arithmetic), Some((_, oid::BOOL, _))) = (&bound.arithmetic, &bound.simple)
-                    && let Some(truth) = arithmetic.value(self, &bound.binding)
+                let bound = self.bound_expression(sql)?;
+                if let (Some(arithmetic), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
+                    && let Some(truth) = arithmetic.evaluate(self, &bound.binding)
                 {
                     return Ok(truth != 0);
                 }
@@ -516,16 +518,16 @@ impl FunctionCall<'_, '_> {
     pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
         match sql.variable {
             Some(id) => Ok(self.value_of(id)),
-            None => self.value_of_query(sql, &*self.expression(sql)?),
+            None => self.value_of_query(sql, &*self.bound_expression(sql)?),
         }
     }
 
     #[inline]
     pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
-        match &bound.simple {
-            Some((_, oid, _)) if let Some(value) = self.integer_of(bound, *oid) => Ok(TypedValue::new(value, *oid)),
+        match &bound.simple_expr {
+            Some((_, oid, _)) if let Some(value) = self.eval_integer(bound, *oid) => Ok(TypedValue::new(value, *oid)),
             Some((simple, oid, type_mod)) => {
-                Ok(TypedValue { value: self.compute(simple, bound)?, oid: *oid, type_mod: *type_mod })
+                Ok(TypedValue { value: self.eval_simple(simple, bound)?, oid: *oid, type_mod: *type_mod })
             }
             None => self.value_from_executor(sql),
         }
@@ -533,11 +535,11 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
-        let Outcome { count, first, .. } = self.outcome(&Command::Static(sql), Some(2))?;
+        let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
         let (width, line) = (shape.fields.len(), || format!("query: {}", sql.text));
         let error = match (width, count) {
-            (1, 0 | 1) => return Ok(shape.typed(values).next().unwrap_or(TypedValue::NULL)),
+            (1, 0 | 1) => return Ok(shape.typed_values(values).next().unwrap_or(TypedValue::NULL)),
             (1, _) => {
                 Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row").with_context(line())
             }
@@ -551,11 +553,11 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
-    fn locked(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
+    fn bind_and_lock(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
         loop {
-            let Some(bound) = self.bound(sql)? else { return Ok(None) };
+            let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
             purpose.check(&bound.query, &sql.text)?;
-            if in_sql(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
+            if with_sql_context(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
                 return Ok(Some(bound));
             }
         }
@@ -567,19 +569,27 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Makes a statement ready to run. A utility statement runs at once.
-    pub(super) fn source(&self, command: &Command<'_, TypedValue>, purpose: RowConsumer) -> Result<RowSource> {
+    pub(super) fn prepare_row_source(
+        &self,
+        command: &Command<'_, TypedValue>,
+        purpose: RowConsumer,
+    ) -> Result<RowSource> {
         match command {
-            Command::Static(sql) => match self.locked(sql, purpose)? {
+            Command::Static(sql) => match self.bind_and_lock(sql, purpose)? {
                 Some(bound) => self.source_of(sql, &bound),
-                None => self.utility(sql, purpose),
+                None => self.run_utility(sql, purpose),
             },
             Command::Dynamic(text, values) => dynamic::execute(self.frame, text, values, purpose),
         }
     }
 
     /// Runs a statement, and keeps its first row.
-    pub(super) fn outcome(&self, command: &Command<'_, TypedValue>, limit: Option<u64>) -> Result<Outcome<Row>> {
-        self.first_row(self.source(command, RowConsumer::Execute)?, text_of(command), limit)
+    pub(super) fn run_for_first_row(
+        &self,
+        command: &Command<'_, TypedValue>,
+        limit: Option<u64>,
+    ) -> Result<Outcome<Row>> {
+        self.first_row(self.prepare_row_source(command, RowConsumer::Execute)?, text_of(command), limit)
     }
 
     fn first_row(
@@ -594,14 +604,15 @@ impl FunctionCall<'_, '_> {
             values.get_or_insert(row);
             Ok(())
         };
-        let count = in_sql(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
-        let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.nulls()), shape });
+        let count = with_sql_context(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
+        let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.null_values()), shape });
         Ok(Outcome { kind, count, first })
     }
 
     /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
     pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
-        let bound = self.locked(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+        let bound =
+            self.bind_and_lock(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
         let mut targets = Vec::new();
         for output in bound.query.parts.iter().flat_map(|part| &part.nested.statement.query().out_args) {
             let number = if let ExprKind::Param(number) = output.expr.kind { number } else { 0 };
@@ -614,7 +625,9 @@ impl FunctionCall<'_, '_> {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             };
             let variable = parameter.variable;
-            self.function.program.variables[variable].check_assignable().map_err(crate::parse::plpgsql::error_of)?;
+            self.function.program.variables[variable]
+                .check_assignable()
+                .map_err(crate::parse::plpgsql::report_to_error)?;
             let path = Vec::from_iter(parameter.field.iter().map(|(_, name)| Step::Field(name.clone())));
             targets.push(Target { variable, path });
         }
@@ -628,7 +641,7 @@ impl FunctionCall<'_, '_> {
     pub(super) fn list_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
         let named: Vec<(String, TypedValue)> = match command {
             Command::Static(sql) => {
-                let Some(bound) = self.bound(sql)? else { return Ok(None) };
+                let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
                 let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));
                 ids.sort_unstable();
                 ids.dedup();

@@ -10,15 +10,15 @@ use rupg_types::{Record, Value, oid};
 use super::{
     FunctionCall,
     compiled::CompiledFunction,
-    query::{RowConsumer, in_sql, text_of},
+    query::{RowConsumer, text_of, with_sql_context},
     types::{RowShape, TypedValue, cast},
 };
 use crate::{
     Runtime,
-    compat::column_definitions::{self, Field},
+    compat::column_definitions::{self, ResultColumn},
     eval::value_bytes,
     functions::host::ValueStore,
-    routine::frame::Frame,
+    routine::frame::CallFrame,
     runtime::ValueStream,
 };
 
@@ -37,7 +37,7 @@ pub(in crate::routine) struct ResultSet {
 
 impl ResultSet {
     /// Creates a set whose values can spill to disk, if there is a session.
-    fn spilling(frame: &Frame<'_>) -> Self {
+    fn with_spill(frame: &CallFrame<'_>) -> Self {
         ResultSet { rest: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
     }
 
@@ -86,17 +86,17 @@ pub(super) struct CallResult {
     pub values: ResultSet,
     is_row: bool,
     /// The fields that those rows must have; `None` if any will do.
-    expected: Option<Rc<RowShape>>,
+    expected_shape: Option<Rc<RowShape>>,
     /// The caller expects the only field of the row instead of the row.
     is_bare: bool,
 }
 
 impl CallResult {
     /// `list` is the column definition list of a call in FROM.
-    pub(super) fn of_function(
-        frame: &Frame<'_>,
+    pub(super) fn for_function(
+        frame: &CallFrame<'_>,
         function: &CompiledFunction,
-        list: Option<Vec<Field>>,
+        list: Option<Vec<ResultColumn>>,
     ) -> Result<Self> {
         let is_bare = !function.is_set && list.as_ref().is_some_and(|list| list.len() == 1);
         let expected = match function.gives {
@@ -104,21 +104,26 @@ impl CallResult {
             result_type if function.gives_composite => Some(RowShape::of_type(frame, result_type)?),
             _ => None,
         };
-        let values = if function.is_set { ResultSet::spilling(frame) } else { ResultSet::default() };
-        Ok(CallResult { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected, is_bare })
+        let values = if function.is_set { ResultSet::with_spill(frame) } else { ResultSet::default() };
+        Ok(CallResult {
+            values,
+            is_row: expected.is_some() || function.gives == oid::RECORD,
+            expected_shape: expected,
+            is_bare,
+        })
     }
 
-    pub(super) fn of_trigger(table: Rc<RowShape>) -> Self {
-        CallResult { is_row: true, expected: Some(table), ..CallResult::default() }
+    pub(super) fn for_trigger(table: Rc<RowShape>) -> Self {
+        CallResult { is_row: true, expected_shape: Some(table), ..CallResult::default() }
     }
 }
 
 /// Fails with 42804 and `message` unless the types are those of the expected fields.
-fn check_types(returned: &[u32], expected: &[Field], message: &str) -> Result<()> {
+fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Result<()> {
     let detail = if returned.len() != expected.len() {
         let (count, expected) = (returned.len(), expected.len());
         format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
-    } else if let Some(at) = column_definitions::mismatch(returned, expected) {
+    } else if let Some(at) = column_definitions::first_mismatch(returned, expected) {
         let [actual, expected] = [returned[at], expected[at].oid].map(types::name);
         format!("Returned type {actual} does not match expected type {expected} in column {}.", at + 1)
     } else {
@@ -137,17 +142,17 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.
-    pub(super) fn next_result(&self, expression: &Sql) -> Result<TypedValue> {
+    pub(super) fn eval_return_next(&self, expression: &Sql) -> Result<TypedValue> {
         let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
         expression.variable.filter(is_record).map(|id| self.shape_of(id)).transpose()?;
         self.value_of_expression(expression)
     }
 
     /// Returns the current values of the output parameters, as one value.
-    fn outputs(&self) -> TypedValue {
+    fn output_parameters(&self) -> TypedValue {
         match (&self.function.output_row, &self.function.outputs[..]) {
             (Some(shape), all) => {
-                TypedValue::new(shape.row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
+                TypedValue::new(shape.make_row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
             }
             (None, [only]) => self.value_of(*only),
             (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
@@ -155,10 +160,10 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
-    fn converted(&self, typed: TypedValue) -> Result<Value> {
+    fn cast_to_result_type(&self, typed: TypedValue) -> Result<Value> {
         let (frame, result_type) = (self.frame, self.function.gives);
         self.check_is_row(&typed)?;
-        match (typed, &self.results.expected) {
+        match (typed, &self.results.expected_shape) {
             (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
                 let message = match result_type {
                     oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
@@ -188,46 +193,51 @@ impl FunctionCall<'_, '_> {
             Some(typed) if !self.results.is_row && typed.oid == self.function.gives && typed.oid != oid::VOID => {
                 self.results.values.push(typed.value)
             }
-            typed => self.add_converted(typed),
+            typed => self.cast_and_add_result(typed),
         }
     }
 
     #[inline(never)]
-    fn add_converted(&mut self, typed: Option<TypedValue>) -> Result<()> {
-        let value = match (self.converted(typed.unwrap_or_else(|| self.outputs()))?, &self.results.expected) {
+    fn cast_and_add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
+        let value = match (
+            self.cast_to_result_type(typed.unwrap_or_else(|| self.output_parameters()))?,
+            &self.results.expected_shape,
+        ) {
             (Value::Record(row), _) if self.results.is_bare => {
                 let Record { mut values, .. } = *row;
                 values.pop().unwrap_or(Value::Null)
             }
-            (Value::Null, Some(expected)) if self.function.is_set => expected.row(expected.nulls()),
+            (Value::Null, Some(expected)) if self.function.is_set => expected.make_row(expected.null_values()),
             (value, _) => value,
         };
         self.results.values.push(value)
     }
 
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
-    pub(super) fn add_query(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
-        let (source, (mode, text)) = (self.source(command, RowConsumer::ReturnQuery)?, text_of(command));
+    pub(super) fn add_query_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
+        let (source, (mode, text)) = (self.prepare_row_source(command, RowConsumer::ReturnQuery)?, text_of(command));
         let (frame, result_type, is_row) = (self.frame, self.function.gives, self.results.is_row);
         let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
-        let expected = match &self.results.expected {
+        let expected = match &self.results.expected_shape {
             Some(expected) => Rc::clone(expected),
             None if is_row => Rc::clone(&returned),
-            None => RowShape::new(result_type, vec![Field { name: String::new(), oid: result_type, type_mod: -1 }]),
+            None => {
+                RowShape::new(result_type, vec![ResultColumn { name: String::new(), oid: result_type, type_mod: -1 }])
+            }
         };
-        in_sql(mode, text, || {
+        with_sql_context(mode, text, || {
             let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
             check_types(&types, &expected.fields, "structure of query does not match function result type")?;
             let mut pairs = returned.fields.iter().zip(&expected.fields);
             if expected.oid == result_type && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
                 let values = &mut self.results.values;
                 return source.run(frame, None, &mut |mut row: Vec<Value>| {
-                    values.push(if is_row { expected.row(row) } else { row.pop().unwrap_or(Value::Null) })
+                    values.push(if is_row { expected.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
                 });
             }
             // A cast may call a function, which the session cannot run while it hands out rows.
-            let mut rows = ResultSet::spilling(frame);
-            let count = source.run(frame, None, &mut |row| rows.push(returned.row(row)))?;
+            let mut rows = ResultSet::with_spill(frame);
+            let count = source.run(frame, None, &mut |row| rows.push(returned.make_row(row)))?;
             while let Some(row) = rows.pop()? {
                 self.add_result(Some(TypedValue::new(row, oid::RECORD)))?;
             }

@@ -11,15 +11,15 @@ use rupg_types::{Array, Value, oid};
 
 use super::{
     FunctionCall, dynamic,
-    query::{RowConsumer, RowSource, in_sql, parse_one, text_of},
+    query::{RowConsumer, RowSource, parse_one, text_of, with_sql_context},
     types::{RowShape, TypedValue},
 };
 use crate::{
     CursorMotion, Rows,
-    catalog::types::shown_with,
+    catalog::types::format_with_typmod,
     functions::host::{RowBatch, is_about_row},
     parse::parsed::quoted,
-    routine::frame::Frame,
+    routine::frame::CallFrame,
 };
 
 /// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
@@ -35,15 +35,15 @@ pub(super) struct LoopRows {
     shape: Rc<RowShape>,
     batch: RowBatch,
     /// The number of rows of `batch` that the loop has taken.
-    taken: usize,
+    batch_position: usize,
     /// The number of rows before `batch`.
-    passed: u64,
+    rows_before_batch: u64,
     /// The pinned cursor that has the rows behind `batch`.
     cursor: Option<String>,
     /// Whether the cursor may have such rows.
     has_more: bool,
     /// The sizes of the next batch and of all later ones.
-    sizes: [u64; 2],
+    batch_sizes: [u64; 2],
     /// Whether PostgreSQL would read the rows one by one.
     reads_singly: bool,
     /// The error to raise at the end of `batch`.
@@ -57,11 +57,11 @@ impl LoopRows {
         LoopRows {
             shape,
             batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
-            taken: 0,
-            passed: 0,
+            batch_position: 0,
+            rows_before_batch: 0,
             cursor,
             has_more: true,
-            sizes: [1, 1],
+            batch_sizes: [1, 1],
             reads_singly: true,
             error: None,
             has_started: false,
@@ -72,41 +72,47 @@ impl LoopRows {
     /// Reads the next batch. If that goes further than PostgreSQL would, the error of a row waits until the loop gets
     /// to the batch in which PostgreSQL reads that row.
     #[inline(never)]
-    fn refill(&mut self, frame: &Frame<'_>) -> Result<()> {
+    fn refill(&mut self, frame: &CallFrame<'_>) -> Result<()> {
         if let (Some(cursor), true) = (&self.cursor, self.has_more) {
-            let is_ahead = self.reads_singly || self.sizes[0] > VISIBLE_BATCH;
-            (self.passed, self.batch.count, self.taken) = (self.passed + self.batch.count, 0, 0);
-            match frame.session()?.read_cursor(cursor, self.sizes[0], &mut self.batch) {
+            let is_ahead = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
+            (self.rows_before_batch, self.batch.count, self.batch_position) =
+                (self.rows_before_batch + self.batch.count, 0, 0);
+            match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
                 Err(error) if is_ahead && is_about_row(error.state().as_str()) => {
                     if !self.reads_singly {
-                        self.batch.count = whole_batches(self.passed + self.batch.count).saturating_sub(self.passed);
+                        self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
+                            .saturating_sub(self.rows_before_batch);
                     }
                     (self.error, self.has_more) = (Some(error), false);
                 }
                 other => self.has_more = other?,
             }
-            self.sizes[0] = self.sizes[1];
+            self.batch_sizes[0] = self.batch_sizes[1];
             frame.refresh()?;
         }
-        self.error.take_if(|_| self.taken as u64 == self.batch.count).map_or(Ok(()), Err)
+        self.error.take_if(|_| self.batch_position as u64 == self.batch.count).map_or(Ok(()), Err)
     }
 }
 
 /// Returns how many of a loop's first `rows` rows lie in batches that PostgreSQL would have read completely.
-fn whole_batches(rows: u64) -> u64 {
+fn rows_in_whole_batches(rows: u64) -> u64 {
     rows.checked_sub(FIRST_BATCH).map_or(0, |later| rows - later % VISIBLE_BATCH)
 }
 
 /// Returns a query that yields the given rows.
-fn query_over(frame: &Frame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
+fn query_over(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
     let runtime = frame.runtime();
-    let types = shape.fields.iter().map(|field| shown_with(field.oid, field.type_mod, &*runtime));
+    let types = shape.fields.iter().map(|field| format_with_typmod(field.oid, field.type_mod, &*runtime));
     let definitions = Vec::from_iter(types.enumerate().map(|(at, name)| format!("c{at} {name}"))).join(", ");
     let outputs = shape.fields.iter().enumerate().map(|(at, field)| format!("c{at} AS {}", quoted(&field.name)));
     let text =
         format!("SELECT {} FROM pg_catalog.unnest($1) AS given ({definitions})", Vec::from_iter(outputs).join(", "));
-    let array = Array::one(rows.into_iter().map(|row| Some(shape.row(row))).collect());
-    dynamic::query(frame, &parse_one(&text)?, &[TypedValue::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)])
+    let array = Array::one(rows.into_iter().map(|row| Some(shape.make_row(row))).collect());
+    dynamic::analyse_and_lock(
+        frame,
+        &parse_one(&text)?,
+        &[TypedValue::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)],
+    )
 }
 
 fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
@@ -115,15 +121,17 @@ fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
 
 impl FunctionCall<'_, '_> {
     pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
-        let (frame, source, (mode, text)) = (self.frame, self.source(command, RowConsumer::Cursor)?, text_of(command));
+        let (frame, source, (mode, text)) =
+            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
         let (shape, runtime) = (columns(&source)?, frame.runtime());
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
         let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
             && let Some(prepared) =
-                query.single().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
+                query.single_statement().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
         {
-            let name = in_sql(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
+            let name =
+                with_sql_context(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
             frame.refresh()?;
             // Where COMMIT is possible, PostgreSQL reads one row at a time.
             let reads_singly = !runtime.call_scope().is_atomic;
@@ -132,9 +140,9 @@ impl FunctionCall<'_, '_> {
                 true => [FIRST_BATCH, VISIBLE_BATCH],
                 false => LARGE_BATCHES,
             };
-            LoopRows { sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+            LoopRows { batch_sizes: sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
-            LoopRows::new(shape, in_sql(mode, text, || source.collect(frame))?, None)
+            LoopRows::new(shape, with_sql_context(mode, text, || source.collect(frame))?, None)
         };
         self.writing_loops += usize::from(writes);
         Ok(LoopRows { writes, ..rows })
@@ -149,17 +157,17 @@ impl FunctionCall<'_, '_> {
     }
 
     pub(super) fn advance_loop(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
-        if rows.taken as u64 == rows.batch.count {
+        if rows.batch_position as u64 == rows.batch.count {
             rows.refill(self.frame)?;
         }
         let is_first = !std::mem::replace(&mut rows.has_started, true);
-        if rows.taken as u64 == rows.batch.count {
-            let stored = is_first.then(|| self.store_row(destination, &rows.shape, rows.shape.nulls()));
+        if rows.batch_position as u64 == rows.batch.count {
+            let stored = is_first.then(|| self.store_row(destination, &rows.shape, rows.shape.null_values()));
             return stored.transpose().map(|_| false);
         }
         let width = rows.shape.fields.len();
-        let row = &mut rows.batch.values[rows.taken * width..][..width];
-        rows.taken += 1;
+        let row = &mut rows.batch.values[rows.batch_position * width..][..width];
+        rows.batch_position += 1;
         let values = row.iter_mut().map(|value| std::mem::replace(value, Value::Null));
         self.store_row(destination, &rows.shape, values).map(|()| true)
     }
@@ -173,21 +181,21 @@ impl FunctionCall<'_, '_> {
         }
     }
 
-    pub(super) fn open_named(
+    pub(super) fn open_named_cursor(
         &self,
         name: Option<String>,
         command: &Command<'_, TypedValue>,
         scroll: Option<bool>,
     ) -> Result<String> {
         let (frame, mut source, (mode, text)) =
-            (self.frame, self.source(command, RowConsumer::Cursor)?, text_of(command));
-        in_sql(mode, text, || {
-            if !matches!(&source, RowSource::Query(query, _) if query.single().is_some()) {
+            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
+        with_sql_context(mode, text, || {
+            if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
                 let shape = columns(&source)?;
                 source = query_over(frame, &shape, source.collect(frame)?)?;
             }
             match &source {
-                RowSource::Query(query, parameters) if let Some(prepared) = query.single() => {
+                RowSource::Query(query, parameters) if let Some(prepared) = query.single_statement() => {
                     let session = frame.session()?;
                     let name = name.unwrap_or_else(|| session.new_cursor_name());
                     session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
@@ -215,12 +223,12 @@ impl FunctionCall<'_, '_> {
         self.frame.refresh()?;
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
-            let shape = match self.fetched.take() {
+            let shape = match self.last_fetched_statement.take() {
                 Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
                 _ => RowShape::of_result((*statement).as_ref()),
             };
-            self.store_row(destination, &shape, if count == 0 { shape.nulls() } else { values })?;
-            self.fetched = Some((statement, shape));
+            self.store_row(destination, &shape, if count == 0 { shape.null_values() } else { values })?;
+            self.last_fetched_statement = Some((statement, shape));
         }
         Ok(count)
     }

@@ -9,12 +9,12 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{
     Column, Statement,
-    analyze::privileges::Authorship,
-    compat::{column_definitions::Field, nested_domains, version::pg15},
+    analyze::privileges::StatementOrigin,
+    compat::{column_definitions::ResultColumn, nested_domains, version::pg15},
     eval::{RowEnvironment, Scalar, fast_path},
     extensions::base_type::forms,
     relations,
-    routine::frame::Frame,
+    routine::frame::CallFrame,
 };
 
 /// The lowest oid that `initdb` assigns. No type below it is a domain.
@@ -45,7 +45,7 @@ impl TypedValue {
 pub(super) struct RowShape {
     /// `record` for a row without a named type.
     pub oid: u32,
-    pub fields: Vec<Field>,
+    pub fields: Vec<ResultColumn>,
     /// The oid of each field's collation, or 0. Empty if all fields follow their types.
     pub collations: Vec<u32>,
     /// The names that a row without a named type carries.
@@ -53,50 +53,55 @@ pub(super) struct RowShape {
 }
 
 impl RowShape {
-    pub(super) fn new(oid: u32, fields: Vec<Field>) -> Rc<Self> {
-        RowShape::collated(oid, fields, Vec::new())
+    pub(super) fn new(oid: u32, fields: Vec<ResultColumn>) -> Rc<Self> {
+        RowShape::with_collations(oid, fields, Vec::new())
     }
 
-    fn collated(oid: u32, fields: Vec<Field>, collations: Vec<u32>) -> Rc<Self> {
+    fn with_collations(oid: u32, fields: Vec<ResultColumn>, collations: Vec<u32>) -> Rc<Self> {
         let names = (oid == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect());
         Rc::new(RowShape { oid, fields, collations, names })
     }
 
     pub(super) fn of_result(statement: &Statement) -> Rc<Self> {
-        let field = |column: Column| Field { name: column.name, oid: column.oid, type_mod: column.type_mod };
+        let field = |column: Column| ResultColumn { name: column.name, oid: column.oid, type_mod: column.type_mod };
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
         let collations =
             (0..fields.len()).map(|at| statement.collation(at).map_or(0, |collation| collation.oid)).collect();
-        RowShape::collated(oid::RECORD, fields, collations)
+        RowShape::with_collations(oid::RECORD, fields, collations)
     }
 
     /// Returns the shape of the row type `type_oid`, whose fields are the columns of `relation`.
-    pub(super) fn of_relation(frame: &Frame<'_>, type_oid: u32, relation: u32, fields: Vec<Field>) -> Rc<Self> {
+    pub(super) fn of_relation(
+        frame: &CallFrame<'_>,
+        type_oid: u32,
+        relation: u32,
+        fields: Vec<ResultColumn>,
+    ) -> Rc<Self> {
         let view = frame.view();
-        let collation = |(at, field): (usize, &Field)| view.names.column_collation((relation, at), field.oid);
+        let collation = |(at, field): (usize, &ResultColumn)| view.names.column_collation((relation, at), field.oid);
         let collations =
             fields.iter().enumerate().map(|field| collation(field).map_or(0, |collation| collation.oid)).collect();
-        RowShape::collated(type_oid, fields, collations)
+        RowShape::with_collations(type_oid, fields, collations)
     }
 
     /// Returns the shape of a variable of a composite type. That of a system table's row is a `record` whose modifier
     /// names the table.
-    pub(super) fn of_variable(frame: &Frame<'_>, declared: Type) -> Result<Rc<Self>> {
+    pub(super) fn of_variable(frame: &CallFrame<'_>, declared: Type) -> Result<Rc<Self>> {
         let place = usize::try_from(declared.modifier).ok().filter(|_| declared.oid == oid::RECORD);
         let Some(table) = place.and_then(|place| relations::all().get(place)) else {
             return RowShape::of_type(frame, declared.oid);
         };
-        let field = |(name, oid): &(&str, u32)| Field { name: (*name).to_owned(), oid: *oid, type_mod: -1 };
+        let field = |(name, oid): &(&str, u32)| ResultColumn { name: (*name).to_owned(), oid: *oid, type_mod: -1 };
         Ok(RowShape::new(oid::RECORD, table.columns.iter().map(field).collect()))
     }
 
     /// Returns the shape of a row of the type `type_oid`. Fields without a name are `f1`, `f2` and so on.
-    pub(super) fn of_row(frame: &Frame<'_>, type_oid: u32, row: &Record) -> Result<Rc<Self>> {
+    pub(super) fn of_row(frame: &CallFrame<'_>, type_oid: u32, row: &Record) -> Result<Rc<Self>> {
         let named_shape = if type_oid == oid::RECORD { None } else { Some(RowShape::of_type(frame, type_oid)?) };
         if let Some(named_shape) = named_shape.filter(|named_shape| named_shape.fields.len() == row.values.len()) {
             return Ok(named_shape);
         }
-        let field = |(at, field_type): (usize, &u32)| Field {
+        let field = |(at, field_type): (usize, &u32)| ResultColumn {
             name: row.names.as_ref().and_then(|names| names.get(at).cloned()).unwrap_or_else(|| format!("f{}", at + 1)),
             oid: if *field_type == oid::UNKNOWN { oid::TEXT } else { *field_type },
             type_mod: -1,
@@ -105,7 +110,7 @@ impl RowShape {
     }
 
     /// Returns the shape of a composite type, or of a domain over one.
-    pub(super) fn of_type(frame: &Frame<'_>, type_oid: u32) -> Result<Rc<Self>> {
+    pub(super) fn of_type(frame: &CallFrame<'_>, type_oid: u32) -> Result<Rc<Self>> {
         let view = frame.view();
         if let Some(cached) = view.types.shapes.borrow().get(&type_oid) {
             return Ok(Rc::clone(cached));
@@ -113,31 +118,37 @@ impl RowShape {
         let base = types::base(type_oid);
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
         let fields = rupg_analyze::row_type_fields(&*frame.runtime(), base).ok_or_else(unknown)?;
-        let fields = fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect();
+        let fields = fields.into_iter().map(|(name, oid, type_mod)| ResultColumn { name, oid, type_mod }).collect();
         let shape = RowShape::of_relation(frame, base, types::row(base).map_or(0, |row| row.relid), fields);
         view.types.shapes.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)
     }
 
-    pub(super) fn row(&self, values: Vec<Value>) -> Value {
+    pub(super) fn make_row(&self, values: Vec<Value>) -> Value {
         let types = self.fields.iter().map(|field| field.oid).collect();
         Value::Record(Box::new(Record { types, values, names: self.names.clone() }))
     }
 
-    pub(super) fn nulls(&self) -> Vec<Value> {
+    pub(super) fn null_values(&self) -> Vec<Value> {
         vec![Value::Null; self.fields.len()]
     }
 
     /// Pairs the values of a row with the types of their fields.
-    pub(super) fn typed(&self, values: impl IntoIterator<Item = Value>) -> impl Iterator<Item = TypedValue> {
-        let typed = |(value, field): (Value, &Field)| TypedValue { value, oid: field.oid, type_mod: field.type_mod };
+    pub(super) fn typed_values(&self, values: impl IntoIterator<Item = Value>) -> impl Iterator<Item = TypedValue> {
+        let typed =
+            |(value, field): (Value, &ResultColumn)| TypedValue { value, oid: field.oid, type_mod: field.type_mod };
         values.into_iter().zip(&self.fields).map(typed)
     }
 
     /// Builds a row of this shape by casting values in order. Missing ones are NULL, and extra ones are ignored.
-    pub(super) fn cast_row(&self, frame: &Frame<'_>, mut values: impl Iterator<Item = TypedValue>) -> Result<Value> {
-        let field = |field: &Field| cast(frame, values.next().unwrap_or(TypedValue::NULL), field.oid, field.type_mod);
-        Ok(self.row(self.fields.iter().map(field).collect::<Result<_>>()?))
+    pub(super) fn cast_row(
+        &self,
+        frame: &CallFrame<'_>,
+        mut values: impl Iterator<Item = TypedValue>,
+    ) -> Result<Value> {
+        let field =
+            |field: &ResultColumn| cast(frame, values.next().unwrap_or(TypedValue::NULL), field.oid, field.type_mod);
+        Ok(self.make_row(self.fields.iter().map(field).collect::<Result<_>>()?))
     }
 }
 
@@ -155,7 +166,7 @@ pub(in crate::routine) struct TypeCache {
 /// Casts a value as an assignment does: by SQL's assignment cast, or else through its text. Rows are cast field by
 /// field.
 #[inline]
-pub(super) fn cast(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
+pub(super) fn cast(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     if typed.oid == to && (type_mod < 0 || type_mod == typed.type_mod) {
         return Ok(typed.value);
     }
@@ -163,17 +174,17 @@ pub(super) fn cast(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32)
         Value::Null if to < FIRST_INITDB_OID => Ok(Value::Null),
         Value::Int2(_) | Value::Int4(_) | Value::Int8(_)
             if matches!(typed.oid, oid::INT2 | oid::INT4 | oid::INT8)
-                && let Some(value) = typed.value.as_i64().and_then(|number| fast_path::integer(number, to)) =>
+                && let Some(value) = typed.value.as_i64().and_then(|number| fast_path::integer_value(number, to)) =>
         {
             Ok(value)
         }
-        _ => convert(frame, typed, to, type_mod),
+        _ => cast_slow_path(frame, typed, to, type_mod),
     }
 }
 
 /// Reads a string constant as a value of the type that it is assigned to, like the analyser. The constraints of a
 /// domain are not checked.
-pub(super) fn read_literal(frame: &Frame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<TypedValue> {
+pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<TypedValue> {
     let runtime = frame.runtime();
     runtime.activate();
     let (base, type_mod) = types::base_typmod(to, type_mod);
@@ -182,7 +193,7 @@ pub(super) fn read_literal(frame: &Frame<'_>, text: &str, (to, type_mod): (u32, 
     Ok(TypedValue { value: cast(frame, TypedValue::new(value, base), base, type_mod)?, oid: base, type_mod })
 }
 
-fn convert(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
+fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     let runtime = frame.runtime();
     runtime.activate();
     let (from, base) = (if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid }, types::base(to));
@@ -190,7 +201,7 @@ fn convert(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Resu
         Value::Null if base == to => return Ok(Value::Null),
         Value::Record(row) if to == oid::RECORD => {
             let shape = RowShape::of_row(frame, from, &row)?;
-            return Ok(RowShape::new(oid::RECORD, shape.fields.clone()).row(row.values));
+            return Ok(RowShape::new(oid::RECORD, shape.fields.clone()).make_row(row.values));
         }
         Value::Record(row) if types::is_complex(base) && types::base(from) != base => {
             let row = RowShape::of_type(frame, base)?.cast_row(frame, TypedValue::fields(*row))?;
@@ -208,21 +219,22 @@ fn convert(frame: &Frame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Resu
         Value::Null => Value::Null,
         value => {
             let text = runtime.output(from, &value)?;
-            forms::input(base, &pg15::input_text(base, &text)?, -1, &*runtime).map_err(pg15::worded)?
+            forms::input(base, &pg15::adapt_input_text(base, &text)?, -1, &*runtime).map_err(pg15::worded)?
         }
     };
     nested_domains::check_results(std::iter::once((base, &value)), &*runtime)?;
     cast(frame, TypedValue::new(value, base), to, type_mod)
 }
 
-fn cast_expression(frame: &Frame<'_>, key: CastKey) -> Option<Scalar> {
+fn cast_expression(frame: &CallFrame<'_>, key: CastKey) -> Option<Scalar> {
     let (view, (from, to, type_mod)) = (frame.view(), key);
     if let Some(cast) = view.types.casts.borrow().get(&key) {
         return cast.clone();
     }
     let runtime = frame.runtime();
     let query = rupg_analyze::plpgsql_cast(&*runtime, (from, -1), to, type_mod);
-    let statement = query.and_then(|query| Statement::of_function(query, &Authorship::User, &runtime)).ok();
+    let statement =
+        query.and_then(|query| Statement::from_function_query(query, &StatementOrigin::User, &runtime)).ok();
     let expression = statement.and_then(|statement| Some(Scalar::new(statement.query().targets.first()?.expr.clone())));
     view.types.casts.borrow_mut().insert(key, expression.clone());
     expression

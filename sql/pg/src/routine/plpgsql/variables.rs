@@ -11,13 +11,13 @@ use rupg_types::{Array, ArrayDim, Value, oid};
 
 use super::{
     FunctionCall,
-    query::{BoundQuery, in_sql, names_object},
+    query::{BoundQuery, is_object_id_type, with_sql_context},
     types::{RowShape, TypedValue, cast, read_literal},
 };
 use crate::{
     eval::{RowEnvironment, Scalar, overwrite},
     extensions::base_type,
-    parse::{json_subscripts, parsed::not_yet, plpgsql::error_of},
+    parse::{json_subscripts, parsed::not_yet, plpgsql::report_to_error},
 };
 
 const NO_ROW: &str = "cannot assign non-composite value to a record variable";
@@ -28,7 +28,7 @@ pub(super) struct Row {
     pub values: Vec<Value>,
 }
 
-fn mismatch(message: impl Into<String>) -> Error {
+fn type_mismatch_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, message)
 }
 
@@ -37,7 +37,7 @@ fn as_element(value: Value) -> Option<Value> {
 }
 
 /// Appends an element to an array of one dimension. Returns the element if the array has another form or is full.
-fn append(array: &mut Array<Value>, element: Value) -> Option<Value> {
+fn append_element(array: &mut Array<Value>, element: Value) -> Option<Value> {
     match &mut array.dims[..] {
         [ArrayDim { len, lower }] if lower.checked_add(*len).is_some_and(|end| end < i32::MAX) => *len += 1,
         _ => return Some(element),
@@ -120,14 +120,14 @@ impl FunctionCall<'_, '_> {
             (TypeClass::Record, Value::Null) => (Value::Null, None),
             (TypeClass::Record, Value::Record(row)) => {
                 let shape = RowShape::of_row(frame, typed.oid, &row)?;
-                (shape.row(row.values), Some(shape))
+                (shape.make_row(row.values), Some(shape))
             }
             (TypeClass::Record, value)
                 if let Some(shape) = self.shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
             {
                 (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
-            (TypeClass::Record | TypeClass::Composite, _) => return Err(mismatch(NO_ROW)),
+            (TypeClass::Record | TypeClass::Composite, _) => return Err(type_mismatch_error(NO_ROW)),
         };
         if variable.is_not_null && value.is_null() {
             let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
@@ -147,13 +147,13 @@ impl FunctionCall<'_, '_> {
     #[inline(never)]
     fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let (id, (variable_type, type_mod)) = (target.variable, self.type_of(target.variable));
-        let (is_domain, element) = self.function.type_structure(variable_type);
+        let (is_domain, element) = self.function.domain_and_element_type(variable_type);
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
                 let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
                 let value = cast(self.frame, new, shape.fields[at].oid, shape.fields[at].type_mod)?;
                 if self.values[id].is_null() {
-                    self.values[id] = shape.row(shape.nulls());
+                    self.values[id] = shape.make_row(shape.null_values());
                 }
                 if let Value::Record(row) = &mut self.values[id]
                     && let Some(field) = row.values.get_mut(at)
@@ -167,7 +167,7 @@ impl FunctionCall<'_, '_> {
                     && element != 0
                     && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
             {
-                let (index, value) = (self.subscript(index)?, cast(self.frame, new, element, type_mod)?);
+                let (index, value) = (self.eval_subscript(index)?, cast(self.frame, new, element, type_mod)?);
                 self.store_element(id, index, value)
             }
             path => {
@@ -176,7 +176,7 @@ impl FunctionCall<'_, '_> {
                 {
                     self.field(id, name)?;
                 }
-                let value = self.replaced(self.value_of(id), self.shapes[id].clone(), path, new)?;
+                let value = self.replace_part(self.value_of(id), self.shapes[id].clone(), path, new)?;
                 self.values[id] = value;
                 Ok(())
             }
@@ -193,7 +193,7 @@ impl FunctionCall<'_, '_> {
                 return Ok(());
             }
             if at == len as usize {
-                let Some(refused) = append(array, value) else { return Ok(()) };
+                let Some(refused) = append_element(array, value) else { return Ok(()) };
                 value = refused;
             }
         }
@@ -212,16 +212,16 @@ impl FunctionCall<'_, '_> {
             // Only an assignment statement casts other values to a row, and a declaration does not.
             return match self.value_of_expression(expression)? {
                 row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
-                _ => Err(mismatch(NO_ROW)),
+                _ => Err(type_mismatch_error(NO_ROW)),
             };
         }
         if let Some(source) = expression.variable {
             return self.store_target(target, self.value_of(source));
         }
-        let bound = self.expression(expression)?;
+        let bound = self.bound_expression(expression)?;
         if target.path.is_empty()
             && declared.class == TypeClass::Scalar
-            && let Some(value) = self.integer_of(&bound, declared.oid)
+            && let Some(value) = self.eval_integer(&bound, declared.oid)
         {
             overwrite(&mut self.values[id], value);
             return Ok(());
@@ -234,7 +234,7 @@ impl FunctionCall<'_, '_> {
             && let [ArrayDim { len, lower }] = array.dims[..]
             && let Some(index) = lower.checked_add(len)
         {
-            let element = self.compute(element, &bound)?;
+            let element = self.eval_simple(element, &bound)?;
             return self.store_element(id, index, element);
         }
         let value = match bound.literal {
@@ -266,12 +266,13 @@ impl FunctionCall<'_, '_> {
             let position = error.position().map(|_| sql.offset_in_text(0));
             error.with_position(position)
         };
-        let value = in_sql(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
+        let value =
+            with_sql_context(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
         // The name of an object is read each time, because the object may be dropped and created again.
-        Ok(if names_object(target_type.0) { value } else { literal_type.get_or_init(|| value).clone() })
+        Ok(if is_object_id_type(target_type.0) { value } else { literal_type.get_or_init(|| value).clone() })
     }
 
-    fn subscript(&self, expression: &Sql) -> Result<i32> {
+    fn eval_subscript(&self, expression: &Sql) -> Result<i32> {
         match cast(self.frame, self.value_of_expression(expression)?, oid::INT4, -1)? {
             Value::Int4(index) => Ok(index),
             _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null")),
@@ -279,7 +280,13 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
-    fn replaced(&self, old: TypedValue, shape: Option<Rc<RowShape>>, path: &[Step], new: TypedValue) -> Result<Value> {
+    fn replace_part(
+        &self,
+        old: TypedValue,
+        shape: Option<Rc<RowShape>>,
+        path: &[Step],
+        new: TypedValue,
+    ) -> Result<Value> {
         let TypedValue { value, oid: old_type, type_mod } = old;
         let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, old_type, type_mod) };
         let (base, base_mod) = types::base_typmod(old_type, type_mod);
@@ -289,7 +296,12 @@ impl FunctionCall<'_, '_> {
                 let shape = match shape {
                     Some(shape) => shape,
                     None if types::is_complex(base) => RowShape::of_type(self.frame, base)?,
-                    None => return Err(mismatch(refuse(&format!("type {} is not composite", types::name(old_type))))),
+                    None => {
+                        return Err(type_mismatch_error(refuse(&format!(
+                            "type {} is not composite",
+                            types::name(old_type)
+                        ))));
+                    }
                 };
                 let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
                     let reason = format!("there is no such column in data type {}", types::name(old_type));
@@ -299,23 +311,23 @@ impl FunctionCall<'_, '_> {
                 values.resize(shape.fields.len(), Value::Null);
                 let value = std::mem::replace(&mut values[at], Value::Null);
                 let field = TypedValue { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
-                values[at] = self.replaced(field, None, rest, new)?;
-                shape.row(values)
+                values[at] = self.replace_part(field, None, rest, new)?;
+                shape.make_row(values)
             }
-            Step::Subscripts(_) if base_type::below(old_type).is_some() => {
+            Step::Subscripts(_) if base_type::find_through_domains(old_type).is_some() => {
                 return Err(not_yet(&format!("a subscript of type {}", types::name(old_type))));
             }
             Step::Subscripts(subscripts) if base == oid::JSONB && rest.is_empty() => {
-                self.replaced_in_json(value, subscripts, new)?
+                self.replace_in_json(value, subscripts, new)?
             }
             Step::Subscripts(subscripts) => {
-                self.replaced_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
+                self.replace_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
             }
         };
         cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, old_type, type_mod)
     }
 
-    fn replaced_in_array(
+    fn replace_in_array(
         &self,
         old: TypedValue,
         subscripts: &[Subscript],
@@ -325,11 +337,13 @@ impl FunctionCall<'_, '_> {
         let element = types::row(old.oid).map_or(0, |row| row.elem);
         if element == 0 {
             let name = types::name(old.oid);
-            return Err(mismatch(format!("cannot subscript type {name} because it does not support subscripting")));
+            return Err(type_mismatch_error(format!(
+                "cannot subscript type {name} because it does not support subscripting"
+            )));
         }
         let constant = |value: Value, type_oid: u32| Expr::new(ExprKind::Const(value), type_oid);
         let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
-            let index = bound.as_ref().map(|bound| self.subscript(bound)).transpose()?;
+            let index = bound.as_ref().map(|bound| self.eval_subscript(bound)).transpose()?;
             Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
         };
         let (mut lower, mut upper) = (Vec::new(), Vec::new());
@@ -349,17 +363,17 @@ impl FunctionCall<'_, '_> {
             expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
         };
         let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
-        let value = self.replaced(TypedValue { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
+        let value = self.replace_part(TypedValue { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
         access.assign = Some(constant(value, part));
         evaluate(access, old.oid)
     }
 
     /// Assigns an element of a `jsonb` value (manual, 8.14.5). A NULL value counts as an empty array or object.
-    fn replaced_in_json(&self, old: Value, subscripts: &[Subscript], new: TypedValue) -> Result<Value> {
+    fn replace_in_json(&self, old: Value, subscripts: &[Subscript], new: TypedValue) -> Result<Value> {
         let (mut keys, mut empty) = (Vec::new(), None);
         for subscript in subscripts {
             let Subscript { upper: Some(key), is_slice: false, .. } = subscript else {
-                return Err(mismatch("jsonb subscript does not support slices"));
+                return Err(type_mismatch_error("jsonb subscript does not support slices"));
             };
             let key = self.value_of_expression(key)?;
             empty.get_or_insert(if key.value.as_i64().is_some() { "[]" } else { "{}" });
@@ -379,16 +393,16 @@ impl FunctionCall<'_, '_> {
     ) -> Result<()> {
         let id = match destination {
             Destination::List(targets) => {
-                self.check_width(shape.fields.len(), targets.len())?;
-                return self.store_list(targets, shape.typed(values));
+                self.check_multi_assignment(shape.fields.len(), targets.len())?;
+                return self.store_list(targets, shape.typed_values(values));
             }
             Destination::Row(id) => *id,
         };
         let declared = self.function.program.variables[id].data_type;
         if declared.class == TypeClass::Composite {
             let declared_shape = RowShape::of_variable(self.frame, declared)?;
-            self.check_width(shape.fields.len(), declared_shape.fields.len())?;
-            let row = declared_shape.cast_row(self.frame, shape.typed(values))?;
+            self.check_multi_assignment(shape.fields.len(), declared_shape.fields.len())?;
+            let row = declared_shape.cast_row(self.frame, shape.typed_values(values))?;
             if declared_shape.oid != declared.oid {
                 return self.store(id, TypedValue::new(row, declared_shape.oid));
             }
@@ -400,7 +414,7 @@ impl FunctionCall<'_, '_> {
                 row.values.iter_mut().zip(values).for_each(|(field, value)| overwrite(field, value));
             }
             other => {
-                *other = shape.row(values.into_iter().collect());
+                *other = shape.make_row(values.into_iter().collect());
                 self.shapes[id] = Some(Rc::clone(shape));
             }
         }
@@ -408,7 +422,7 @@ impl FunctionCall<'_, '_> {
     }
 
     /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
-    fn check_width(&self, columns: usize, targets: usize) -> Result<()> {
+    fn check_multi_assignment(&self, columns: usize, targets: usize) -> Result<()> {
         const CHECK: &str = "strict_multi_assignment";
         let Some(check) = (columns != targets).then(|| self.extra_check(CHECK)).flatten() else { return Ok(()) };
         let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
@@ -417,7 +431,7 @@ impl FunctionCall<'_, '_> {
             .with(Item::Detail, format!("{CHECK} check of {setting} is active."))
             .with(Item::Hint, "Make sure the query returns the exact list of columns.");
         if check == ExtraCheck::Error {
-            return Err(error_of(report));
+            return Err(report_to_error(report));
         }
         let report = report.with(Item::Stack, plpgsql::call_stack());
         (0..targets.saturating_sub(columns).max(1)).try_for_each(|_| self.notify(Level::Warning, report.clone()))?;
@@ -439,7 +453,7 @@ impl FunctionCall<'_, '_> {
             (Destination::List(targets), TypedValue { value: Value::Record(row), .. }) => {
                 self.store_list(targets, TypedValue::fields(*row))
             }
-            _ => Err(mismatch("cannot assign non-composite value to a row variable")),
+            _ => Err(type_mismatch_error("cannot assign non-composite value to a row variable")),
         }
     }
 
@@ -457,7 +471,7 @@ impl FunctionCall<'_, '_> {
                 return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
             }
             _ => {
-                return Err(mismatch(format!(
+                return Err(type_mismatch_error(format!(
                     "FOREACH expression must yield an array, not type {}",
                     types::name(base_oid)
                 )));
@@ -486,8 +500,8 @@ impl FunctionCall<'_, '_> {
                     .map(|element| TypedValue { value: element.unwrap_or(Value::Null), oid, type_mod })
                     .collect())
             }
-            (0, _) => Err(mismatch("FOREACH loop variable must not be of an array type")),
-            (_, 0) => Err(mismatch("FOREACH ... SLICE loop variable must be of an array type")),
+            (0, _) => Err(type_mismatch_error("FOREACH loop variable must not be of an array type")),
+            (_, 0) => Err(type_mismatch_error("FOREACH ... SLICE loop variable must be of an array type")),
             _ => {
                 let dims = &array.dims[outer..];
                 let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();

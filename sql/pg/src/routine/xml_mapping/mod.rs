@@ -12,7 +12,7 @@ use rupg_func::Session;
 use rupg_types::{Value, xml_name};
 
 use super::{
-    frame::{Frame, command_name},
+    frame::{CallFrame, command_name},
     stack::StackGuard,
 };
 use crate::{
@@ -36,7 +36,7 @@ struct Relation {
 }
 
 impl Relation {
-    fn query(&self) -> String {
+    fn select_sql(&self) -> String {
         format!("SELECT * FROM {}.{}", quoted(&self.schema), quoted(&self.name))
     }
 }
@@ -74,39 +74,39 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
         ("table", [Value::Oid(oid)]) => {
             let missing = || Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
             let table = mapping.relations(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
-            let described = has_schema.then(|| schema::of_table(&mapping, &table)).transpose()?;
+            let described = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
             if has_data {
-                mapping.table(&table, Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_table(&table, Nesting::Outermost(described.as_deref()), &mut out)?;
             }
             described
         }
         ("query", [Value::Text(query)]) => mapping.run(query, |runtime, columns, rows| {
-            let described = has_schema.then(|| schema::of_result(&mapping, &columns)).transpose()?;
+            let described = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
             if has_data {
                 let nesting = Nesting::Outermost(described.as_deref());
-                mapping.rows(runtime, &columns, &rows, None, nesting, &mut out)?;
+                mapping.write_rows(runtime, &columns, &rows, None, nesting, &mut out)?;
             }
             Ok(described)
         })?,
         ("cursor", [Value::Text(cursor)]) => {
             let statement = mapping.session()?.cursor_statement(cursor)?;
-            Some(schema::of_result(&mapping, &(*statement).as_ref().columns())?)
+            Some(schema::result_xsd(&mapping, &(*statement).as_ref().columns())?)
         }
         ("cursor", [Value::Text(cursor), Value::Int4(count)]) => {
-            mapping.cursor(cursor, *count, &mut out).map(|()| None)?
+            mapping.write_cursor(cursor, *count, &mut out).map(|()| None)?
         }
         ("schema", [Value::Text(name)]) => {
             let tables = mapping.tables_of(name)?;
-            let described = has_schema.then(|| schema::of_schema(&mapping, name, &tables)).transpose()?;
+            let described = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
             if has_data {
-                mapping.schema(name, &tables, Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_schema(name, &tables, Nesting::Outermost(described.as_deref()), &mut out)?;
             }
             described
         }
         _ => {
-            let described = has_schema.then(|| schema::of_database(&mapping)).transpose()?;
+            let described = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
             if has_data {
-                mapping.database(Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_database(Nesting::Outermost(described.as_deref()), &mut out)?;
             }
             described
         }
@@ -137,9 +137,9 @@ impl XmlMapping<'_, '_> {
             Some(position) => error.with_internal(text, Some(position)).with_position(None),
             None => error,
         };
-        let scope = self.runtime.call_scope().of_function(false, false);
+        let scope = self.runtime.call_scope().for_function(false, false);
         let result = StackGuard::run(|| {
-            let (frame, mut last) = (Frame::new(self.runtime, &scope, Some(text))?, None);
+            let (frame, mut last) = (CallFrame::new(self.runtime, &scope, Some(text))?, None);
             for parsed in parse(text).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
                     scope.check_writes(&command_name(parsed.text()))?;
@@ -186,7 +186,7 @@ impl XmlMapping<'_, '_> {
         Ok(self.select(&query)?.iter().map(|row| text_at(row, 0)).collect())
     }
 
-    fn start_tag(&self, name: &str, nesting: Nesting<'_>, out: &mut String) {
+    fn write_start_tag(&self, name: &str, nesting: Nesting<'_>, out: &mut String) {
         _ = write!(out, "<{name}");
         if let Nesting::Outermost(schema) = nesting {
             out.push_str(" xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"");
@@ -201,7 +201,7 @@ impl XmlMapping<'_, '_> {
     }
 
     /// Writes an element around what `content` writes; without a `name`, only the XML Schema document before it.
-    fn element(
+    fn write_element(
         &self,
         name: Option<&str>,
         nesting: Nesting<'_>,
@@ -209,7 +209,7 @@ impl XmlMapping<'_, '_> {
         content: impl FnOnce(&mut String) -> Result<()>,
     ) -> Result<()> {
         if let Some(name) = name {
-            self.start_tag(name, nesting, out);
+            self.write_start_tag(name, nesting, out);
             out.push('\n');
         }
         if let Nesting::Outermost(Some(schema)) = nesting {
@@ -221,7 +221,7 @@ impl XmlMapping<'_, '_> {
     }
 
     /// Writes the rows of a table, or of a query if `table` is `None`. `runtime` must know the types of the columns.
-    fn rows(
+    fn write_rows(
         &self,
         runtime: &Runtime<'_>,
         columns: &[Column],
@@ -236,14 +236,14 @@ impl XmlMapping<'_, '_> {
             Nesting::Outermost(_) if self.is_forest => Nesting::Outermost(None),
             _ => Nesting::Inner,
         };
-        self.element((!self.is_forest).then(|| table.unwrap_or("table")), nesting, out, |out| {
+        self.write_element((!self.is_forest).then(|| table.unwrap_or("table")), nesting, out, |out| {
             for row in rows {
                 self.runtime.host().interrupted()?;
                 runtime.activate();
-                self.start_tag(row_name, row_nesting, out);
+                self.write_start_tag(row_name, row_nesting, out);
                 for ((column, name), value) in columns.iter().zip(&names).zip(row) {
                     if !value.is_null() {
-                        let value = crate::extensions::object_names::printable(column.oid, value, runtime);
+                        let value = crate::extensions::object_names::to_printable(column.oid, value, runtime);
                         let text = rupg_func::xml_value(column.oid, &value, true, runtime)?;
                         _ = writeln!(out, "  <{name}>{text}</{name}>");
                     } else if self.shows_nulls {
@@ -256,7 +256,7 @@ impl XmlMapping<'_, '_> {
         })
     }
 
-    fn cursor(&self, name: &str, count: i32, out: &mut String) -> Result<()> {
+    fn write_cursor(&self, name: &str, count: i32, out: &mut String) -> Result<()> {
         let statement = self.session()?.cursor_statement(name)?;
         let statement = (*statement).as_ref();
         let batch = self.session()?.fetch_cursor(name, CursorMotion::By(count.into()), true)?;
@@ -264,30 +264,30 @@ impl XmlMapping<'_, '_> {
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.names(), self.runtime.host());
-        self.rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)
+        self.write_rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)
     }
 
-    fn table(&self, table: &Relation, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+    fn write_table(&self, table: &Relation, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
         let name = element_name(&table.name);
-        self.run(&table.query(), |runtime, columns, rows| {
-            self.rows(runtime, &columns, &rows, Some(&name), nesting, out)
+        self.run(&table.select_sql(), |runtime, columns, rows| {
+            self.write_rows(runtime, &columns, &rows, Some(&name), nesting, out)
         })
     }
 
-    fn schema(&self, name: &str, tables: &[Relation], nesting: Nesting<'_>, out: &mut String) -> Result<()> {
-        self.element(Some(&element_name(name)), nesting, out, |out| {
+    fn write_schema(&self, name: &str, tables: &[Relation], nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+        self.write_element(Some(&element_name(name)), nesting, out, |out| {
             for table in tables {
-                self.table(table, Nesting::Inner, out)?;
+                self.write_table(table, Nesting::Inner, out)?;
                 out.push('\n');
             }
             Ok(())
         })
     }
 
-    fn database(&self, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
-        self.element(Some(&element_name(Session::database(self.runtime))), nesting, out, |out| {
+    fn write_database(&self, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+        self.write_element(Some(&element_name(Session::database(self.runtime))), nesting, out, |out| {
             for name in self.schemas()? {
-                self.schema(&name, &self.tables_of(&name)?, Nesting::Inner, out)?;
+                self.write_schema(&name, &self.tables_of(&name)?, Nesting::Inner, out)?;
                 out.push('\n');
             }
             Ok(())

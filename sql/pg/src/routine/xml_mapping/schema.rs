@@ -37,38 +37,39 @@ struct SchemaWriter<'m> {
 }
 
 /// Describes a table.
-pub(super) fn of_table(mapping: &XmlMapping<'_, '_>, table: &Relation) -> Result<String> {
+pub(super) fn table_xsd(mapping: &XmlMapping<'_, '_>, table: &Relation) -> Result<String> {
     let columns = columns_of(mapping, &[table.oid])?;
-    SchemaWriter::new(mapping, &columns)?.rows(&columns, Some(table))
+    SchemaWriter::new(mapping, &columns)?.finish_for_rows(&columns, Some(table))
 }
 
 /// Describes the result of a query.
-pub(super) fn of_result(mapping: &XmlMapping<'_, '_>, columns: &[Column]) -> Result<String> {
+pub(super) fn result_xsd(mapping: &XmlMapping<'_, '_>, columns: &[Column]) -> Result<String> {
     let columns = Vec::from_iter(columns.iter().map(|column| (column.name.clone(), column.oid)));
-    SchemaWriter::new(mapping, &columns)?.rows(&columns, None)
+    SchemaWriter::new(mapping, &columns)?.finish_for_rows(&columns, None)
 }
 
 /// Describes a schema with these tables.
-pub(super) fn of_schema(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Relation]) -> Result<String> {
+pub(super) fn schema_xsd(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Relation]) -> Result<String> {
     let columns = columns_of(mapping, &Vec::from_iter(tables.iter().map(|table| table.oid)))?;
     let mut writer = SchemaWriter::new(mapping, &columns)?;
     let (group, kind, occurs) =
         if mapping.is_forest { ("sequence", "RowType", REPEATED) } else { ("all", "TableType", "") };
-    let member = |table: &Relation| member(&table.name, &type_name(mapping, kind, &[name, &table.name]), occurs);
+    let member =
+        |table: &Relation| element_declaration(&table.name, &type_name(mapping, kind, &[name, &table.name]), occurs);
     let schema_type = type_name(mapping, "SchemaType", &[name]);
-    writer.complex_type(&schema_type, group, tables.iter().map(member));
+    writer.write_complex_type(&schema_type, group, tables.iter().map(member));
     Ok(writer.finish(name, &schema_type))
 }
 
 /// Describes the session's database.
-pub(super) fn of_database(mapping: &XmlMapping<'_, '_>) -> Result<String> {
+pub(super) fn database_xsd(mapping: &XmlMapping<'_, '_>) -> Result<String> {
     let tables = mapping.relations(&format!("{VISIBLE_SCHEMA} AND {VISIBLE_TABLE}"))?;
     let mut tables = Vec::from_iter(tables.iter().map(|table| table.oid));
     tables.sort_unstable();
     let mut writer = SchemaWriter::new(mapping, &columns_of(mapping, &tables)?)?;
-    let member = |schema: &String| member(schema, &type_name(mapping, "SchemaType", &[schema]), "");
+    let member = |schema: &String| element_declaration(schema, &type_name(mapping, "SchemaType", &[schema]), "");
     let catalog_type = type_name(mapping, "CatalogType", &[]);
-    writer.complex_type(&catalog_type, "all", mapping.schemas()?.iter().map(member));
+    writer.write_complex_type(&catalog_type, "all", mapping.schemas()?.iter().map(member));
     Ok(writer.finish(Session::database(mapping.runtime), &catalog_type))
 }
 
@@ -89,7 +90,7 @@ fn type_name(mapping: &XmlMapping<'_, '_>, kind: &str, names: &[&str]) -> String
     parts.fold(kind.to_owned(), |whole, part| format!("{whole}.{}", xml_name(part, true, true)))
 }
 
-fn member(name: &str, of: &str, attributes: &str) -> String {
+fn element_declaration(name: &str, of: &str, attributes: &str) -> String {
     format!("<xsd:element name=\"{}\" type=\"{of}\"{attributes}/>", element_name(name))
 }
 
@@ -143,7 +144,7 @@ impl<'m> SchemaWriter<'m> {
         for type_oid in column_types.into_iter().chain(bases) {
             if !defined.contains(&type_oid) {
                 defined.push(type_oid);
-                writer.simple_type(type_oid)?;
+                writer.write_simple_type(type_oid)?;
             }
         }
         Ok(writer)
@@ -187,7 +188,7 @@ impl<'m> SchemaWriter<'m> {
         Ok(parameters.fold(name.to_owned(), |whole, parameter| format!("{whole}_{parameter}")))
     }
 
-    fn simple_type(&mut self, type_oid: u32) -> Result<()> {
+    fn write_simple_type(&mut self, type_oid: u32) -> Result<()> {
         if type_oid == oid::XML {
             _ = writeln!(self.out, "{ANY_CONTENT}");
             return Ok(());
@@ -204,14 +205,14 @@ impl<'m> SchemaWriter<'m> {
     }
 
     /// Defines a type that consists of these elements. `group` is `sequence` or `all`.
-    fn complex_type(&mut self, name: &str, group: &str, members: impl IntoIterator<Item = String>) {
+    fn write_complex_type(&mut self, name: &str, group: &str, members: impl IntoIterator<Item = String>) {
         _ = writeln!(self.out, "<xsd:complexType name=\"{name}\">\n  <xsd:{group}>");
         self.out.extend(members.into_iter().map(|member| format!("    {member}\n")));
         _ = writeln!(self.out, "  </xsd:{group}>\n</xsd:complexType>\n");
     }
 
     /// Finishes the document for the rows of a table, or of a query if `table` is `None`.
-    fn rows(mut self, columns: &[(String, u32)], table: Option<&Relation>) -> Result<String> {
+    fn finish_for_rows(mut self, columns: &[(String, u32)], table: Option<&Relation>) -> Result<String> {
         let mapping = self.mapping;
         let [row_type, table_type] = ["RowType", "TableType"].map(|kind| {
             table.map_or_else(|| kind.to_owned(), |table| type_name(mapping, kind, &[&table.schema, &table.name]))
@@ -222,17 +223,17 @@ impl<'m> SchemaWriter<'m> {
             let (name, type_oid) = (element_name(name), self.name_of(*type_oid, -1)?);
             members.push(format!("<xsd:element name=\"{name}\" type=\"{type_oid}\" {nulls}></xsd:element>"));
         }
-        self.complex_type(&row_type, "sequence", members);
+        self.write_complex_type(&row_type, "sequence", members);
         let name = table.map(|table| table.name.as_str());
         if mapping.is_forest {
             return Ok(self.finish(name.unwrap_or("row"), &row_type));
         }
-        self.complex_type(&table_type, "sequence", [member("row", &row_type, REPEATED)]);
+        self.write_complex_type(&table_type, "sequence", [element_declaration("row", &row_type, REPEATED)]);
         Ok(self.finish(name.unwrap_or("table"), &table_type))
     }
 
     /// Ends the document with the declaration of the outermost element.
     fn finish(self, name: &str, of: &str) -> String {
-        format!("{}{}\n\n</xsd:schema>", self.out, member(name, of, ""))
+        format!("{}{}\n\n</xsd:schema>", self.out, element_declaration(name, of, ""))
     }
 }

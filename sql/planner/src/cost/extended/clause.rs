@@ -40,37 +40,41 @@ impl Comparison<'_> {
 
 /// A condition. A key is named by its position among the keys of the table.
 #[derive(Debug)]
-pub(super) enum Clause<'a> {
+pub(super) enum StatisticsClause<'a> {
     Compare(usize, Comparison<'a>),
     /// The key equals one of this many values, which are not known before the statement runs.
     EqualsUnknown(usize, f64),
     /// The key IS NULL, or with `false` IS NOT NULL.
     IsNull(usize, bool),
-    And(Vec<Clause<'a>>),
-    Or(Vec<Clause<'a>>),
+    And(Vec<StatisticsClause<'a>>),
+    Or(Vec<StatisticsClause<'a>>),
     /// Any other condition.
     Other(&'a Expr),
 }
 
-impl<'a> Clause<'a> {
+impl<'a> StatisticsClause<'a> {
     /// Converts a condition. `keys` are those of the table, and `reads_row` says whether an expression reads the table.
     pub fn of(condition: &'a Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Self {
-        let parts = |parts: &'a [Expr]| Vec::from_iter(parts.iter().map(|part| Clause::of(part, keys, reads_row)));
+        let parts =
+            |parts: &'a [Expr]| Vec::from_iter(parts.iter().map(|part| StatisticsClause::of(part, keys, reads_row)));
         match &condition.kind {
             _ if let Some(key) = keys.iter().position(|key| is_same(key, condition)) => {
                 let values = vec![&TRUE];
-                Clause::Compare(key, Comparison { class: oid::BOOL, strategy: Strategy::Equal, values, any: true })
+                StatisticsClause::Compare(
+                    key,
+                    Comparison { class: oid::BOOL, strategy: Strategy::Equal, values, any: true },
+                )
             }
-            ExprKind::Bool(BoolOp::And, all) => Clause::And(parts(all)),
-            ExprKind::Bool(BoolOp::Or, arms) => Clause::Or(parts(arms)),
-            _ => Clause::of_list(condition, keys)
-                .or_else(|| Clause::of_predicate(&Predicate::of(condition, reads_row)?, keys))
-                .unwrap_or(Clause::Other(condition)),
+            ExprKind::Bool(BoolOp::And, all) => StatisticsClause::And(parts(all)),
+            ExprKind::Bool(BoolOp::Or, arms) => StatisticsClause::Or(parts(arms)),
+            _ => StatisticsClause::from_list(condition, keys)
+                .or_else(|| StatisticsClause::from_predicate(&Predicate::of(condition, reads_row)?, keys))
+                .unwrap_or(StatisticsClause::Other(condition)),
         }
     }
 
     /// Converts a comparison of a key with ANY or ALL of a list of constants.
-    fn of_list(condition: &'a Expr, keys: &[Expr]) -> Option<Self> {
+    fn from_list(condition: &'a Expr, keys: &[Expr]) -> Option<Self> {
         let ExprKind::ScalarArrayOp { func, any, args } = &condition.kind else { return None };
         let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
         let (class, other) = operator.classes(subject.ty, element_type(array.ty));
@@ -84,17 +88,18 @@ impl<'a> Clause<'a> {
             }
             _ => return None,
         };
-        Clause::comparison(key, Comparison { class, strategy: operator.strategy?, values, any: *any })
+        StatisticsClause::comparison(key, Comparison { class, strategy: operator.strategy?, values, any: *any })
     }
 
-    fn of_predicate(predicate: &Predicate<'a>, keys: &[Expr]) -> Option<Self> {
+    fn from_predicate(predicate: &Predicate<'a>, keys: &[Expr]) -> Option<Self> {
         let key = keys.iter().position(|key| predicate.is_about(key))?;
         match predicate.test {
-            Test::IsNull(is_null) => Some(Clause::IsNull(key, is_null)),
-            Test::Compare(strategy, Expr { kind: ExprKind::Const(value), .. }) => {
-                Clause::comparison(key, Comparison { class: predicate.class, strategy, values: vec![value], any: true })
-            }
-            _ => predicate.is_list().then(|| Clause::EqualsUnknown(key, list_length(&predicate.test))),
+            Test::IsNull(is_null) => Some(StatisticsClause::IsNull(key, is_null)),
+            Test::Compare(strategy, Expr { kind: ExprKind::Const(value), .. }) => StatisticsClause::comparison(
+                key,
+                Comparison { class: predicate.class, strategy, values: vec![value], any: true },
+            ),
+            _ => predicate.is_list().then(|| StatisticsClause::EqualsUnknown(key, list_length(&predicate.test))),
         }
     }
 
@@ -102,48 +107,54 @@ impl<'a> Clause<'a> {
     fn comparison(key: usize, test: Comparison<'a>) -> Option<Self> {
         let is_comparable = |value: &&Value| value.is_null() || compare(test.class, value, value).is_some();
         let is_usable = test.values.len() <= MAX_VALUES && test.values.iter().all(is_comparable);
-        is_usable.then_some(Clause::Compare(key, test))
+        is_usable.then_some(StatisticsClause::Compare(key, test))
     }
 
     /// Returns the keys that the clause tests.
     pub fn keys(&self) -> BTreeSet<usize> {
         match self {
-            Clause::Compare(key, _) | Clause::EqualsUnknown(key, _) | Clause::IsNull(key, _) => BTreeSet::from([*key]),
-            Clause::And(parts) | Clause::Or(parts) => parts.iter().flat_map(Clause::keys).collect(),
-            Clause::Other(_) => BTreeSet::new(),
+            StatisticsClause::Compare(key, _)
+            | StatisticsClause::EqualsUnknown(key, _)
+            | StatisticsClause::IsNull(key, _) => BTreeSet::from([*key]),
+            StatisticsClause::And(parts) | StatisticsClause::Or(parts) => {
+                parts.iter().flat_map(StatisticsClause::keys).collect()
+            }
+            StatisticsClause::Other(_) => BTreeSet::new(),
         }
     }
 
     /// Returns whether the values of its keys alone decide the clause.
     pub fn is_decidable(&self) -> bool {
         match self {
-            Clause::Compare(..) | Clause::IsNull(..) => true,
-            Clause::And(parts) | Clause::Or(parts) => parts.iter().all(Clause::is_decidable),
-            Clause::EqualsUnknown(..) | Clause::Other(_) => false,
+            StatisticsClause::Compare(..) | StatisticsClause::IsNull(..) => true,
+            StatisticsClause::And(parts) | StatisticsClause::Or(parts) => {
+                parts.iter().all(StatisticsClause::is_decidable)
+            }
+            StatisticsClause::EqualsUnknown(..) | StatisticsClause::Other(_) => false,
         }
     }
 
     /// Returns whether a [decidable](Self::is_decidable) clause holds, given the value of each key.
     pub fn holds<'v>(&self, value_of: &dyn Fn(usize) -> &'v Value) -> bool {
         match self {
-            Clause::Compare(key, test) => {
+            StatisticsClause::Compare(key, test) => {
                 let (subject, mut values) = (value_of(*key), test.values.iter());
                 let accepts = |value: &&Value| test.accepts(subject, value);
                 if test.any { values.any(accepts) } else { values.all(accepts) }
             }
-            Clause::IsNull(key, is_null) => value_of(*key).is_null() == *is_null,
-            Clause::And(parts) => parts.iter().all(|part| part.holds(value_of)),
-            Clause::Or(arms) => arms.iter().any(|arm| arm.holds(value_of)),
-            Clause::EqualsUnknown(..) | Clause::Other(_) => false,
+            StatisticsClause::IsNull(key, is_null) => value_of(*key).is_null() == *is_null,
+            StatisticsClause::And(parts) => parts.iter().all(|part| part.holds(value_of)),
+            StatisticsClause::Or(arms) => arms.iter().any(|arm| arm.holds(value_of)),
+            StatisticsClause::EqualsUnknown(..) | StatisticsClause::Other(_) => false,
         }
     }
 
     /// If the clause says that one key equals one of some values, returns that key.
     pub fn equated_key(&self) -> Option<usize> {
         match self {
-            Clause::Compare(key, Comparison { strategy: Strategy::Equal, any: true, .. })
-            | Clause::EqualsUnknown(key, _) => Some(*key),
-            Clause::Or(arms) => {
+            StatisticsClause::Compare(key, Comparison { strategy: Strategy::Equal, any: true, .. })
+            | StatisticsClause::EqualsUnknown(key, _) => Some(*key),
+            StatisticsClause::Or(arms) => {
                 arms.first()?.equated_key().filter(|key| arms.iter().all(|arm| arm.equated_key() == Some(*key)))
             }
             _ => None,

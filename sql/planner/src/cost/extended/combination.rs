@@ -9,20 +9,20 @@ use std::{
 use pg::tree::Expr;
 use table::statistics::multivariate::Combination;
 
-use super::{ExtendedEstimate, Member, clause::Clause};
+use super::{ExtendedEstimate, StatisticsObject, clause::StatisticsClause};
 
 /// The selectivity of a range whose estimated bounds leave nothing between them.
 const EMPTY_RANGE: f64 = 1e-10;
 
 /// Estimates clauses over the keys of one table.
-pub(super) struct Model<'a> {
+pub(super) struct MultivariateModel<'a> {
     pub table: &'a ExtendedEstimate,
     /// Estimates conditions that test no key.
     pub by_sample: &'a dyn Fn(&[&Expr]) -> f64,
 }
 
 /// A functional dependency between keys of the table.
-struct KeyDependency {
+struct FunctionalDependency {
     determinant: Vec<usize>,
     dependent: usize,
     degree: f64,
@@ -33,12 +33,12 @@ fn probability_of_either(first: f64, second: f64) -> f64 {
     first + second - first * second
 }
 
-impl Member {
-    fn covers(&self, clause: &Clause) -> bool {
+impl StatisticsObject {
+    fn covers(&self, clause: &StatisticsClause) -> bool {
         clause.is_decidable() && clause.keys().iter().all(|key| self.keys.contains(key))
     }
 
-    fn matches(&self, clause: &Clause, combination: &Combination) -> bool {
+    fn matches(&self, clause: &StatisticsClause, combination: &Combination) -> bool {
         clause.holds(&|key| {
             let at = self.position(key).unwrap_or(usize::MAX);
             self.statistics.value(at, combination.values.get(at).copied().unwrap_or(u32::MAX))
@@ -47,7 +47,7 @@ impl Member {
 
     /// Returns the share of the rows that pass a test, which the common combinations decide by `passes`. For the other
     /// rows, it trusts `independent`, the estimate that treats the keys as independent.
-    fn corrected(&self, independent: f64, passes: impl Fn(&Combination) -> bool) -> f64 {
+    fn mcv_selectivity(&self, independent: f64, passes: impl Fn(&Combination) -> bool) -> f64 {
         let (mut listed, mut frequency, mut base_frequency) = (0.0, 0.0, 0.0);
         for combination in &self.statistics.data.common {
             listed += combination.frequency;
@@ -61,24 +61,24 @@ impl Member {
     }
 }
 
-impl<'a> Model<'a> {
+impl<'a> MultivariateModel<'a> {
     /// Returns the share of the rows that satisfy all clauses. Without `combines`, keys count as independent.
-    pub fn all(&self, clauses: &[&Clause], combines: bool) -> f64 {
+    pub fn all(&self, clauses: &[&StatisticsClause], combines: bool) -> f64 {
         let (mut rest, mut share) = (clauses.to_vec(), 1.0);
         if combines && clauses.len() > 1 {
-            while let Some((member, covered)) = self.take_covered(&mut rest) {
+            while let Some((member, covered)) = self.take_mcv_clauses(&mut rest) {
                 let passes =
                     |combination: &Combination| covered.iter().all(|clause| member.matches(clause, combination));
-                share *= member.corrected(self.all(&covered, false), passes);
+                share *= member.mcv_selectivity(self.all(&covered, false), passes);
             }
-            share *= self.take_dependent(&mut rest);
+            share *= self.apply_dependencies(&mut rest);
         }
         // For each key with inequalities: the shares that its tightest lower and upper bounds let pass.
         let mut ranges = BTreeMap::<usize, [Option<f64>; 2]>::new();
         for clause in rest {
             let selectivity = self.clause_selectivity(clause, combines);
             match clause {
-                Clause::Compare(key, test)
+                StatisticsClause::Compare(key, test)
                     if test.values.len() == 1 && test.strategy.is_lower_bound() != test.strategy.is_upper_bound() =>
                 {
                     let side = &mut ranges.entry(*key).or_default()[usize::from(test.strategy.is_upper_bound())];
@@ -88,45 +88,47 @@ impl<'a> Model<'a> {
             }
         }
         let range = |(key, sides): (usize, [Option<f64>; 2])| match sides {
-            [Some(lower), Some(upper)] => (lower + upper - 1.0 + self.null_share(key)).max(EMPTY_RANGE),
+            [Some(lower), Some(upper)] => (lower + upper - 1.0 + self.null_fraction(key)).max(EMPTY_RANGE),
             [lower, upper] => lower.or(upper).unwrap_or(1.0),
         };
         share * ranges.into_iter().map(range).product::<f64>()
     }
 
-    fn null_share(&self, key: usize) -> f64 {
-        self.table.key_model(key).map_or(0.0, |model| model.distribution.null_share)
+    fn null_fraction(&self, key: usize) -> f64 {
+        self.table.key_distribution(key).map_or(0.0, |model| model.distribution.null_share)
     }
 
-    fn clause_selectivity(&self, clause: &Clause, combines: bool) -> f64 {
-        let model = |key: &usize| self.table.key_model(*key);
+    fn clause_selectivity(&self, clause: &StatisticsClause, combines: bool) -> f64 {
+        let model = |key: &usize| self.table.key_distribution(*key);
         match clause {
-            Clause::Compare(key, test) => model(key).map_or(1.0, |key_model| key_model.selectivity(test)),
-            Clause::EqualsUnknown(key, count) => {
+            StatisticsClause::Compare(key, test) => model(key).map_or(1.0, |key_model| key_model.selectivity(test)),
+            StatisticsClause::EqualsUnknown(key, count) => {
                 model(key).map_or(1.0, |key_model| (count * key_model.unknown_value()).min(1.0))
             }
-            Clause::IsNull(key, true) => self.null_share(*key),
-            Clause::IsNull(key, false) => 1.0 - self.null_share(*key),
-            Clause::And(parts) => self.all(&Vec::from_iter(parts), combines),
-            Clause::Or(arms) => self.any(Vec::from_iter(arms), combines),
-            Clause::Other(condition) => (self.by_sample)(&[*condition]),
+            StatisticsClause::IsNull(key, true) => self.null_fraction(*key),
+            StatisticsClause::IsNull(key, false) => 1.0 - self.null_fraction(*key),
+            StatisticsClause::And(parts) => self.all(&Vec::from_iter(parts), combines),
+            StatisticsClause::Or(arms) => self.or_selectivity(Vec::from_iter(arms), combines),
+            StatisticsClause::Other(condition) => (self.by_sample)(&[*condition]),
         }
     }
 
     /// Returns the share of the rows that satisfy any of the `arms`.
-    fn any(&self, mut arms: Vec<&Clause>, combines: bool) -> f64 {
+    fn or_selectivity(&self, mut arms: Vec<&StatisticsClause>, combines: bool) -> f64 {
         let mut share = 0.0;
-        while combines && let Some((member, covered)) = self.take_covered(&mut arms) {
+        while combines && let Some((member, covered)) = self.take_mcv_clauses(&mut arms) {
             // Each arm adds its own rows, less those that it shares with the earlier arms.
             let (mut independent, mut union) = (0.0, 0.0_f64);
             for (at, arm) in covered.iter().enumerate() {
                 let simple = self.clause_selectivity(arm, false);
                 let passes = |combination: &Combination| member.matches(arm, combination);
-                let arm_selectivity = if arm.keys().len() > 1 { member.corrected(simple, passes) } else { simple };
+                let arm_selectivity =
+                    if arm.keys().len() > 1 { member.mcv_selectivity(simple, passes) } else { simple };
                 let is_shared = |combination: &Combination| {
                     passes(combination) && covered[..at].iter().any(|earlier| member.matches(earlier, combination))
                 };
-                union = (union + arm_selectivity - member.corrected(independent * simple, is_shared)).clamp(0.0, 1.0);
+                union =
+                    (union + arm_selectivity - member.mcv_selectivity(independent * simple, is_shared)).clamp(0.0, 1.0);
                 independent = probability_of_either(independent, simple);
             }
             share = probability_of_either(share, union);
@@ -136,27 +138,34 @@ impl<'a> Model<'a> {
 
     /// Finds the list of common combinations that covers the most keys of `clauses`, at least two. Removes and returns
     /// the clauses that it covers.
-    fn take_covered<'c, 'e>(&self, clauses: &mut Vec<&'c Clause<'e>>) -> Option<(&'a Member, Vec<&'c Clause<'e>>)> {
-        let covered_keys = |member: &Member| {
+    fn take_mcv_clauses<'c, 'e>(
+        &self,
+        clauses: &mut Vec<&'c StatisticsClause<'e>>,
+    ) -> Option<(&'a StatisticsObject, Vec<&'c StatisticsClause<'e>>)> {
+        let covered_keys = |member: &StatisticsObject| {
             BTreeSet::from_iter(
                 clauses.iter().filter(|candidate| member.covers(candidate)).flat_map(|clause| clause.keys()),
             )
             .len()
         };
-        let lists = self.table.members.iter().filter(|member| !member.statistics.data.common.is_empty());
+        let lists = self.table.objects.iter().filter(|member| !member.statistics.data.common.is_empty());
         let candidates = lists.map(|member| (covered_keys(member), member)).filter(|(count, _)| *count > 1);
         let (_, best) = candidates.min_by_key(|(count, member)| (Reverse(*count), member.keys.len()))?;
         Some((best, clauses.extract_if(.., |clause| best.covers(clause)).collect()))
     }
 
     /// Returns the dependencies among `keys`, the strongest first. No key is determined twice, or in a circle.
-    fn dependencies(&self, mut keys: BTreeSet<usize>) -> Vec<KeyDependency> {
+    fn dependencies(&self, mut keys: BTreeSet<usize>) -> Vec<FunctionalDependency> {
         let mut chosen = Vec::new();
         loop {
-            let all = self.table.members.iter().flat_map(|member| {
+            let all = self.table.objects.iter().flat_map(|member| {
                 member.statistics.data.dependencies.iter().filter_map(move |dependency| {
                     let (dependent, degree) = (*member.keys.get(dependency.dependent as usize)?, dependency.degree);
-                    Some(KeyDependency { determinant: member.table_keys(&dependency.determinant), dependent, degree })
+                    Some(FunctionalDependency {
+                        determinant: member.table_keys(&dependency.determinant),
+                        dependent,
+                        degree,
+                    })
                 })
             });
             let strongest = all
@@ -171,7 +180,7 @@ impl<'a> Model<'a> {
     }
 
     /// Removes the equalities that functional dependencies connect from `clauses`, and returns their selectivity.
-    fn take_dependent(&self, clauses: &mut Vec<&Clause>) -> f64 {
+    fn apply_dependencies(&self, clauses: &mut Vec<&StatisticsClause>) -> f64 {
         let dependencies = self.dependencies(clauses.iter().filter_map(|clause| clause.equated_key()).collect());
         let mut shares = BTreeMap::new();
         for key in
@@ -183,7 +192,7 @@ impl<'a> Model<'a> {
             });
         }
         // Replace the share of each dependent key by its share among the rows that pass the tests of its determinant.
-        for KeyDependency { determinant, dependent, degree } in dependencies.iter().rev() {
+        for FunctionalDependency { determinant, dependent, degree } in dependencies.iter().rev() {
             let (determinant_share, dependent_share) =
                 (determinant.iter().map(|key| shares[key]).product::<f64>(), shares[dependent]);
             let if_determined =

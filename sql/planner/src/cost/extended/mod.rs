@@ -16,17 +16,17 @@ use std::{collections::BTreeSet, sync::Arc};
 use pg::{operators::is_same, tree::Expr};
 use table::statistics::object::ObjectStatistics;
 
-use self::{clause::Clause, combination::Model, single_key::KeyModel};
+use self::{clause::StatisticsClause, combination::MultivariateModel, single_key::KeyDistribution};
 
 /// One statistics object of a scanned table.
 #[derive(Debug)]
-struct Member {
+struct StatisticsObject {
     statistics: Arc<ObjectStatistics>,
     /// The position of each of the object's keys among the keys of the table.
     keys: Vec<usize>,
 }
 
-impl Member {
+impl StatisticsObject {
     /// Returns the position within the object of the table's key `key`.
     fn position(&self, key: usize) -> Option<usize> {
         self.keys.iter().position(|candidate| *candidate == key)
@@ -43,7 +43,7 @@ impl Member {
 pub(crate) struct ExtendedEstimate {
     /// The keys of all objects without repeats, as expressions over the scan's registers (value slots).
     keys: Vec<Expr>,
-    members: Vec<Member>,
+    objects: Vec<StatisticsObject>,
 }
 
 /// One column or expression of a table in GROUP BY.
@@ -67,9 +67,9 @@ impl ExtendedEstimate {
                     all.keys.push(key);
                 }
             }
-            all.members.push(Member { statistics, keys });
+            all.objects.push(StatisticsObject { statistics, keys });
         }
-        (!all.members.is_empty()).then_some(all)
+        (!all.objects.is_empty()).then_some(all)
     }
 
     /// Returns the position of the key that `expr` computes.
@@ -78,10 +78,10 @@ impl ExtendedEstimate {
     }
 
     /// Returns the distribution of a key, from the first object that has it.
-    fn key_model(&self, key: usize) -> Option<KeyModel<'_>> {
-        self.members.iter().find_map(|member| {
+    fn key_distribution(&self, key: usize) -> Option<KeyDistribution<'_>> {
+        self.objects.iter().find_map(|member| {
             let (at, statistics) = (member.position(key)?, &member.statistics);
-            Some(KeyModel { distribution: statistics.data.keys.get(at)?, values: statistics.values.get(at)? })
+            Some(KeyDistribution { distribution: statistics.data.keys.get(at)?, values: statistics.values.get(at)? })
         })
     }
 
@@ -89,7 +89,7 @@ impl ExtendedEstimate {
     /// any other key, the table's sample gives better estimates.
     fn has_selectivity_data(&self, key: usize) -> bool {
         let mut data =
-            self.members.iter().filter(|member| member.keys.contains(&key)).map(|member| &member.statistics.data);
+            self.objects.iter().filter(|member| member.keys.contains(&key)).map(|member| &member.statistics.data);
         pg::eval::as_column(&self.keys[key]).is_none()
             || data.any(|data| !data.dependencies.is_empty() || !data.common.is_empty())
     }
@@ -103,22 +103,22 @@ impl ExtendedEstimate {
     ) -> f64 {
         let (mut clauses, mut others) = (Vec::new(), Vec::new());
         for condition in conditions.iter().copied() {
-            match Clause::of(condition, &self.keys, reads_row) {
+            match StatisticsClause::of(condition, &self.keys, reads_row) {
                 clause if clause.keys().into_iter().any(|key| self.has_selectivity_data(key)) => clauses.push(clause),
                 _ => others.push(condition),
             }
         }
         // The objects know nothing about how one key is related to other columns, but the table's sample does.
-        if BTreeSet::from_iter(clauses.iter().flat_map(Clause::keys)).len() < 2 && !others.is_empty() {
+        if BTreeSet::from_iter(clauses.iter().flat_map(StatisticsClause::keys)).len() < 2 && !others.is_empty() {
             return by_sample(conditions);
         }
-        Model { table: self, by_sample }.all(&Vec::from_iter(&clauses), true) * by_sample(&others)
+        MultivariateModel { table: self, by_sample }.all(&Vec::from_iter(&clauses), true) * by_sample(&others)
     }
 
     /// Returns `expr` as a group key if it is a key of an object.
     pub(super) fn group_key(&self, expr: &Expr) -> Option<GroupKey> {
         let key = self.key_of(expr)?;
-        let distinct = self.key_model(key)?.distribution.distinct;
+        let distinct = self.key_distribution(key)?.distribution.distinct;
         (distinct > 0.0).then_some(GroupKey { key: Some(key), distinct })
     }
 
@@ -129,7 +129,7 @@ impl ExtendedEstimate {
         let mut factors = Vec::new();
         loop {
             let is_grouped = |key: &usize| keys.iter().any(|candidate| candidate.key == Some(*key));
-            let counts = self.members.iter().flat_map(|member| {
+            let counts = self.objects.iter().flat_map(|member| {
                 member
                     .statistics
                     .data
@@ -175,13 +175,16 @@ mod tests {
         ExtendedEstimate::new(vec![Arc::new(statistics)], &Expr::clone).unwrap()
     }
 
-    fn rows(kinds: StatisticsKinds, clauses: &[Clause]) -> f64 {
-        let share = Model { table: &table(kinds), by_sample: &|_| 1.0 }.all(&Vec::from_iter(clauses), true);
+    fn rows(kinds: StatisticsKinds, clauses: &[StatisticsClause]) -> f64 {
+        let share = MultivariateModel { table: &table(kinds), by_sample: &|_| 1.0 }.all(&Vec::from_iter(clauses), true);
         (share * f64::from(ROWS)).round()
     }
 
-    fn test(key: usize, strategy: Strategy, values: &[Value]) -> Clause<'_> {
-        Clause::Compare(key, Comparison { class: oid::INT8, strategy, values: values.iter().collect(), any: true })
+    fn test(key: usize, strategy: Strategy, values: &[Value]) -> StatisticsClause<'_> {
+        StatisticsClause::Compare(
+            key,
+            Comparison { class: oid::INT8, strategy, values: values.iter().collect(), any: true },
+        )
     }
 
     const NONE: StatisticsKinds = StatisticsKinds { distinct: false, dependencies: false, common: false };
@@ -191,7 +194,7 @@ mod tests {
         let one = [Value::Int4(1)];
         let both = [test(0, Strategy::Equal, &one), test(1, Strategy::Equal, &one)];
         assert_eq!((rows(NONE, &both), rows(StatisticsKinds { dependencies: true, ..NONE }, &both)), (1.0, 50.0));
-        let unknown = [Clause::EqualsUnknown(0, 1.0), Clause::EqualsUnknown(1, 1.0)];
+        let unknown = [StatisticsClause::EqualsUnknown(0, 1.0), StatisticsClause::EqualsUnknown(1, 1.0)];
         assert_eq!(rows(StatisticsKinds { dependencies: true, ..NONE }, &unknown), 50.0);
     }
 
@@ -200,7 +203,7 @@ mod tests {
         let (common, five, six) = (StatisticsKinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
         assert_eq!(rows(common, &[test(0, Strategy::Less, &five), test(1, Strategy::Less, &five)]), 250.0);
         assert_eq!(rows(common, &[test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &six)]), 0.0);
-        let either = Clause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
+        let either = StatisticsClause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
         assert_eq!(rows(common, &[either]), 100.0);
     }
 

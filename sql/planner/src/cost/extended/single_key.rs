@@ -11,24 +11,24 @@ const LEAST_BUCKET_SHARE: f64 = 0.01;
 
 /// The distribution of one key, with the values that it names by their positions.
 #[derive(Clone, Copy)]
-pub(super) struct KeyModel<'a> {
+pub(super) struct KeyDistribution<'a> {
     pub distribution: &'a Distribution,
     pub values: &'a [Value],
 }
 
-impl<'a> KeyModel<'a> {
+impl<'a> KeyDistribution<'a> {
     fn common_values(self) -> impl Iterator<Item = (&'a Value, f64)> {
         let all = self.distribution.common.iter().zip(&self.distribution.frequencies);
         all.filter_map(move |(at, frequency)| Some((self.values.get(*at as usize)?, f64::from(*frequency))))
     }
 
     /// Returns the share of the rows whose value is neither NULL nor a common one.
-    fn rare_share(self) -> f64 {
+    fn non_mcv_fraction(self) -> f64 {
         (1.0 - self.distribution.null_share - self.common_values().map(|(_, share)| share).sum::<f64>()).clamp(0.0, 1.0)
     }
 
     /// Returns the number of distinct values that are not common ones; at least 1.
-    fn rare_values(self) -> f64 {
+    fn non_mcv_distinct(self) -> f64 {
         (self.distribution.distinct - self.distribution.common.len() as f64).max(1.0)
     }
 
@@ -39,7 +39,7 @@ impl<'a> KeyModel<'a> {
 
     /// Returns the share of the rows that pass `test`.
     pub fn selectivity(self, test: &Comparison) -> f64 {
-        let shares = Vec::from_iter(test.values.iter().map(|value| self.one_value(test, value)));
+        let shares = Vec::from_iter(test.values.iter().map(|value| self.value_selectivity(test, value)));
         // No row equals two values of a list. The other comparisons count as independent.
         let exclusive = match (test.strategy, test.any) {
             (Strategy::Equal, true) => Some(shares.iter().sum::<f64>()),
@@ -53,7 +53,7 @@ impl<'a> KeyModel<'a> {
         }
     }
 
-    fn one_value(self, test: &Comparison, value: &Value) -> f64 {
+    fn value_selectivity(self, test: &Comparison, value: &Value) -> f64 {
         if value.is_null() {
             return 0.0;
         }
@@ -63,21 +63,21 @@ impl<'a> KeyModel<'a> {
             .map(|(_, share)| share)
             .sum();
         let rarest = self.common_values().last().map_or(1.0, |(_, share)| share);
-        let one_rare = (self.rare_share() / self.rare_values()).min(rarest);
+        let one_rare = (self.non_mcv_fraction() / self.non_mcv_distinct()).min(rarest);
         let rare = match test.strategy {
             Strategy::Equal if common > 0.0 => 0.0,
             Strategy::Equal => one_rare,
             Strategy::NotEqual if self.common_values().all(|(common_value, _)| test.accepts(common_value, value)) => {
-                self.rare_share() - one_rare
+                self.non_mcv_fraction() - one_rare
             }
-            Strategy::NotEqual => self.rare_share(),
-            _ => self.rare_share() * self.histogram_share(test, value).unwrap_or(0.5),
+            Strategy::NotEqual => self.non_mcv_fraction(),
+            _ => self.non_mcv_fraction() * self.histogram_selectivity(test, value).unwrap_or(0.5),
         };
         (common + rare).clamp(0.0, 1.0)
     }
 
     /// Returns the share of the histogram that passes an inequality; `None` without a histogram.
-    fn histogram_share(self, test: &Comparison, value: &Value) -> Option<f64> {
+    fn histogram_selectivity(self, test: &Comparison, value: &Value) -> Option<f64> {
         let bounds = Vec::from_iter(self.distribution.bounds.iter().filter_map(|at| self.values.get(*at as usize)));
         let buckets = bounds.len().checked_sub(1).filter(|buckets| *buckets > 0)? as f64;
         let is_greater = test.strategy.is_lower_bound();
@@ -88,7 +88,7 @@ impl<'a> KeyModel<'a> {
                 let within = interpolate(bounds[passed - 1], value, bounds[passed]).unwrap_or(0.5);
                 // A bucket ends with its upper bound. The first one also holds its lower bound.
                 let (first, is_open) = (f64::from(passed == 1), is_greater == test.strategy.is_inclusive());
-                let equal = (first * (1.0 - within) - f64::from(is_open)) / self.rare_values();
+                let equal = (first * (1.0 - within) - f64::from(is_open)) / self.non_mcv_distinct();
                 ((passed - 1) as f64 + within) / buckets + equal
             }
         };
@@ -129,7 +129,8 @@ mod tests {
         let percent = |strategy, value: i32| {
             let value = Value::Int4(value);
             let test = Comparison { class: pg::oid::INT8, strategy, values: vec![&value], any: true };
-            (KeyModel { distribution: &distribution, values: &values }.selectivity(&test) * 1000.0).round() / 10.0
+            (KeyDistribution { distribution: &distribution, values: &values }.selectivity(&test) * 1000.0).round()
+                / 10.0
         };
         assert_eq!([percent(Strategy::Equal, 7), percent(Strategy::Equal, 8)], [25.0, 0.5]);
         assert_eq!([percent(Strategy::NotEqual, 7), percent(Strategy::NotEqual, 8)], [50.0, 74.5]);

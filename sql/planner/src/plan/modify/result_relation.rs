@@ -34,11 +34,11 @@ pub struct ResultRelation {
     /// The names of the arbiter indexes of ON CONFLICT. `None`: all unique indexes.
     pub arbiters: Option<Vec<String>>,
     /// The columns that SET assigns, as zero-based positions among the visible columns.
-    pub(crate) updated: Vec<usize>,
+    pub(crate) updated_columns: Vec<usize>,
     /// The relations, functions and triggers that the SQL analyser resolved for the statement.
     pub names: Arc<AnalyzerCatalog>,
     /// The tables that store the rows, by OID. Each is prepared on first use, as most statements write few partitions.
-    pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
+    pub(crate) member_tables: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
 }
 
 /// The triggers of the statement's target relation for one operation. Each list is sorted by trigger name.
@@ -103,13 +103,13 @@ impl StatementTriggers {
 impl ResultRelation {
     /// The tables that may store the relation's rows, by ascending OID.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.members.values().map(|(table, _)| table)
+        self.member_tables.values().map(|(table, _)| table)
     }
 
     /// The table with this oid, as it was when the statement was planned.
     pub fn member(&self, oid: u32) -> SqlResult<&Arc<ResultTable>> {
         let (table, prepared) = self
-            .members
+            .member_tables
             .get(&oid)
             .ok_or_else(|| SqlError::internal("a written row is in no table of its statement"))?;
         if let Some(prepared) = prepared.get() {
@@ -125,7 +125,7 @@ impl ResultRelation {
         let (named_table, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =
             named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
-        let mut assigned = Vec::from_iter(self.updated.iter().filter_map(|at| positions.get(*at).copied()));
+        let mut assigned = Vec::from_iter(self.updated_columns.iter().filter_map(|at| positions.get(*at).copied()));
         let mut generated = Vec::new();
         for (at, column) in table.visible() {
             let Some(text) = &column.generated else { continue };

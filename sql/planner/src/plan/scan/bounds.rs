@@ -103,7 +103,7 @@ struct SpanBoundary {
     suffix: BytesMut,
 }
 
-type Keys = SmallVec<[BytesMut; 1]>;
+type EncodedKeys = SmallVec<[BytesMut; 1]>;
 type SpanBoundaries = SmallVec<[SpanBoundary; 4]>;
 
 impl KeyValues {
@@ -113,8 +113,13 @@ impl KeyValues {
     }
 
     /// Returns the encoded values in index order, each appended to `prefix`.
-    fn keys(&self, prefix: &[u8], column: &KeyType, environment: &mut dyn Environment) -> SqlResult<Keys> {
-        let mut keys = Keys::new();
+    fn encode_keys(
+        &self,
+        prefix: &[u8],
+        column: &KeyType,
+        environment: &mut dyn Environment,
+    ) -> SqlResult<EncodedKeys> {
+        let mut keys = EncodedKeys::new();
         let mut add = |value: Value| -> SqlResult<()> {
             let mut key = concatenate(prefix, &[]);
             if !value.is_null() && matches!(column.encode(value, &mut key)?, KeyPlacement::Exact | KeyPlacement::Shared)
@@ -149,7 +154,7 @@ impl KeyValues {
 impl KeyBound {
     /// Evaluates this bound, and appends the resulting start or end of the key range to `cuts`. Returns `false` if no
     /// key can satisfy the bound.
-    fn cut(
+    fn push_boundary(
         &self,
         columns: &[KeyType],
         environment: &mut dyn Environment,
@@ -158,19 +163,19 @@ impl KeyBound {
         match self {
             KeyBound::Compare(strategy, values) => {
                 let values = values.iter().map(|value| value.eval(environment));
-                compare(*strategy, values.collect::<pg::Result<_>>()?, columns, cuts)
+                push_comparison_boundary(*strategy, values.collect::<pg::Result<_>>()?, columns, cuts)
             }
             KeyBound::Datetime(strategy, value) => match value.eval(environment) {
                 // Converting the bound overflowed. Drop it: the scan's filter tests the original comparison, which
                 // cannot overflow.
                 Err(error) if error.state().as_str() == "22008" => Ok(true),
-                value => compare(*strategy, smallvec![value?], columns, cuts),
+                value => push_comparison_boundary(*strategy, smallvec![value?], columns, cuts),
             },
             KeyBound::CompareAny(strategy, values) => {
                 let mut all = SpanBoundaries::new();
                 for value in values {
                     let count_before = all.len();
-                    if compare(*strategy, smallvec![value.eval(environment)?], columns, &mut all)?
+                    if push_comparison_boundary(*strategy, smallvec![value.eval(environment)?], columns, &mut all)?
                         && all.len() == count_before
                     {
                         return Ok(true);
@@ -213,7 +218,7 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
 
 /// Returns one key range, as its start and end, for each enum label that can satisfy `bounds`. The enum column is
 /// `columns[0]`. If `bounds` is empty, there is also a range for NULL.
-fn label_cuts(
+fn enum_label_ranges(
     bounds: &[KeyBound],
     columns: &[KeyType],
     environment: &mut dyn Environment,
@@ -231,7 +236,7 @@ fn label_cuts(
         // In `(e, x) > ('b', 5)`, where `e` is an enum, `x` matters only for rows with the label `'b'`. So apply the
         // full row comparison only to that label's key range.
         if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
-            compare(*strategy, values, columns, cuts)?;
+            push_comparison_boundary(*strategy, values, columns, cuts)?;
         }
     }
     let mut all = Vec::from_iter(labels.into_iter().map(|(_, cuts)| cuts));
@@ -250,7 +255,7 @@ fn boundaries_around(suffix: &[u8]) -> [SpanBoundary; 2] {
     [true, false].map(|is_start| SpanBoundary { is_start, is_inclusive: true, suffix: suffix.into() })
 }
 
-fn compare(
+fn push_comparison_boundary(
     strategy: Strategy,
     values: SmallVec<[Value; 2]>,
     columns: &[KeyType],
@@ -325,7 +330,7 @@ impl IndexBounds {
     /// Computes the key ranges or single keys to read, for the current parameters and outer columns. Fails if
     /// evaluating a bound does.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
-        Ok(match self.unspread_spans(environment)? {
+        Ok(match self.spans_before_sharding(environment)? {
             Spans::Ranges(ranges) if self.shards.is_sharded() && self.equal.is_empty() && !self.is_unbounded() => {
                 Spans::Ranges(ranges.iter().flat_map(|range| self.shards.spread(range)).collect())
             }
@@ -335,9 +340,9 @@ impl IndexBounds {
 
     /// Computes the key ranges or single keys to read. Unlike `spans`, it returns a range on a hash-sharded index only
     /// once, not once per shard.
-    pub(super) fn unspread_spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
+    pub(super) fn spans_before_sharding(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         let mut keys = match self.equal.first() {
-            Some(values) => values.keys(&self.prefix, &self.columns[0], environment)?,
+            Some(values) => values.encode_keys(&self.prefix, &self.columns[0], environment)?,
             None => smallvec![concatenate(&self.prefix, &[])],
         };
         if self.shards.is_sharded() {
@@ -345,7 +350,7 @@ impl IndexBounds {
         }
         let mut is_complete = true;
         for (values, column) in self.equal.iter().zip(self.columns.iter()).skip(1) {
-            let parts = values.keys(&[], column, environment)?;
+            let parts = values.encode_keys(&[], column, environment)?;
             if keys.len().min(parts.len()) > 1 && keys.len() * parts.len() > MAX_COMBINATIONS {
                 is_complete = false;
                 break;
@@ -358,7 +363,7 @@ impl IndexBounds {
         }
         let (columns, mut cuts) = (&self.columns[self.equal.len()..], SpanBoundaries::new());
         if is_complete && self.is_by_label {
-            let labels = label_cuts(&self.range, columns, environment)?;
+            let labels = enum_label_ranges(&self.range, columns, environment)?;
             let ranges = keys.iter().flat_map(|key| labels.iter().filter_map(|cuts| range_of(key.clone(), cuts)));
             return Ok(Spans::Ranges(ranges.collect()));
         }
@@ -367,7 +372,7 @@ impl IndexBounds {
                 cuts.extend(boundaries_around(&columns[0].encoding.values_behind(&[])));
             }
             for bound in &self.range {
-                if !bound.cut(columns, environment, &mut cuts)? {
+                if !bound.push_boundary(columns, environment, &mut cuts)? {
                     keys.clear();
                 }
             }

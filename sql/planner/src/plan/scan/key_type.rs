@@ -14,7 +14,7 @@ pub struct KeyType {
     /// The type of the indexed values.
     pub column_type: ColumnType,
     /// The column's base type, with domains resolved.
-    base: ColumnType,
+    base_type: ColumnType,
     /// How the values are encoded in keys.
     pub encoding: KeyColumn,
     /// The OID that identifies the family of types whose values can be searched for in this column; see
@@ -70,7 +70,7 @@ impl KeyType {
         };
         KeyType {
             column_type,
-            base,
+            base_type: base,
             encoding,
             class,
             kept_characters: kept_characters.filter(may_be_longer),
@@ -114,11 +114,11 @@ impl KeyType {
     /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`. For a collated column, the value may also be
     /// the key that its collator has computed.
     pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<KeyPlacement> {
-        let Some((value, mut placement)) = self.fit(value) else { return Ok(KeyPlacement::BelowAll) };
+        let Some((value, mut placement)) = self.floor_to_column_type(value) else { return Ok(KeyPlacement::BelowAll) };
         let datum = match value {
             Value::Bytea(key) if self.encoding.collator.is_some() => Datum::Bytea(key.into()),
             value if self.is_sort_key() => {
-                Datum::Bytea(pg::eval::stored_sort_key(self.base.pg_type.oid(), &value)?.into())
+                Datum::Bytea(pg::eval::stored_sort_key(self.base_type.pg_type.oid(), &value)?.into())
             }
             value if self.column_type.is_opaque() => {
                 Datum::Other(Bytes::from(pg::io::send(self.column_type.pg_type.oid(), &value)?))
@@ -142,10 +142,10 @@ impl KeyType {
     }
 
     /// Rounds `value` down to the column's type; `None` if it is less than all values of that type.
-    fn fit(&self, value: Value) -> Option<(Value, KeyPlacement)> {
+    fn floor_to_column_type(&self, value: Value) -> Option<(Value, KeyPlacement)> {
         const LAST_TIMESTAMP: i64 = i64::MAX - 1 - values::EPOCH_US;
         let exact_if = |is_exact| if is_exact { KeyPlacement::Exact } else { KeyPlacement::Above };
-        Some(match (self.base.pg_type, value) {
+        Some(match (self.base_type.pg_type, value) {
             (PgType::Int2, value) => {
                 let (number, most) = (value.as_i64()?, i64::from(i16::MAX));
                 (Value::Int2(number.min(most).try_into().ok()?), exact_if(number <= most))

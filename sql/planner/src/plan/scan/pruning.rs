@@ -65,17 +65,19 @@ impl Pruning {
     /// if evaluating a condition's value does.
     pub fn surviving(&self, environment: &mut dyn Environment) -> SqlResult<Vec<usize>> {
         environment.runtime().activate();
-        let matches = self.matching(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
+        let matches =
+            self.matching_partitions(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
         Ok((0..self.branches.len()).filter(|branch| matches[self.branches[*branch]]).collect())
     }
 
     /// Returns the positions of the partitions that remain after pruning by constants alone.
-    pub(crate) fn by_constants(&self) -> SqlResult<Vec<usize>> {
-        let matches = self.matching(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))?;
+    pub(crate) fn prune_by_constants(&self) -> SqlResult<Vec<usize>> {
+        let matches =
+            self.matching_partitions(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))?;
         Ok((0..matches.len()).filter(|partition| matches[*partition]).collect())
     }
 
-    fn matching(
+    fn matching_partitions(
         &self,
         steps: &[PruningStep],
         mut tests: Vec<KeyTest>,
@@ -112,7 +114,7 @@ impl Pruning {
                 }
             } else if let PruningStep::Or(arms) = step {
                 for arm in arms {
-                    add(self.matching(arm, tests.clone(), evaluate)?);
+                    add(self.matching_partitions(arm, tests.clone(), evaluate)?);
                 }
             }
             all.iter_mut().zip(any).for_each(|(all, any)| *all &= any);

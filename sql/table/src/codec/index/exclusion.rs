@@ -82,12 +82,12 @@ struct ComparedKey {
 
 /// The compiled operators of an exclusion constraint.
 #[derive(Debug)]
-pub(super) struct Comparisons {
+pub(super) struct ExclusionOperators {
     keys: Vec<ComparedKey>,
     /// The position of the first key that has extents.
-    outer: Option<usize>,
+    outer_position: Option<usize>,
     /// The position of the second key that has extents.
-    inner: Option<usize>,
+    inner_position: Option<usize>,
     deferral: Deferral,
 }
 
@@ -98,9 +98,9 @@ pub struct ExclusionKey {
     pub values: Vec<Datum>,
     group: Vec<u8>,
     /// The extents of the outer key, or only [`extents::ALL`] if there is no such key.
-    outer: Vec<Extent>,
+    outer_extents: Vec<Extent>,
     /// The extents of the inner key, if there is such a key.
-    inner: Option<Vec<Extent>>,
+    inner_extents: Option<Vec<Extent>>,
 }
 
 /// The guard keys that a writer must lock, each list in key order.
@@ -156,27 +156,28 @@ impl ComparedKey {
     }
 }
 
-impl Comparisons {
+impl ExclusionOperators {
     /// Fails with 0A000 for a key whose equality under its collation cannot be computed.
     pub(super) fn new(exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
         let keys = exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key));
         let keys = keys.collect::<SqlResult<Vec<_>>>()?;
         let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
         let (outer, inner) = (with_extents.next(), with_extents.next());
-        Ok(Comparisons { keys, outer, inner, deferral: exclusion.deferral })
+        Ok(ExclusionOperators { keys, outer_position: outer, inner_position: inner, deferral: exclusion.deferral })
     }
 
     /// Returns `None` if a row with these values conflicts with no row, because of a NULL or an empty range.
-    fn key(&self, values: Vec<Datum>) -> SqlResult<Option<ExclusionKey>> {
+    fn build_key(&self, values: Vec<Datum>) -> SqlResult<Option<ExclusionKey>> {
         if values.iter().any(Datum::is_null) {
             return Ok(None);
         }
         let group =
             digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
         let extents_at = |at: Option<usize>| at.map(|at| self.keys[at].extents(&values[at])).transpose();
-        let (outer, inner) = (extents_at(self.outer)?.unwrap_or_else(|| vec![extents::ALL]), extents_at(self.inner)?);
+        let (outer, inner) =
+            (extents_at(self.outer_position)?.unwrap_or_else(|| vec![extents::ALL]), extents_at(self.inner_position)?);
         let is_empty = outer.is_empty() || inner.as_ref().is_some_and(Vec::is_empty);
-        Ok((!is_empty).then_some(ExclusionKey { values, group, outer, inner }))
+        Ok((!is_empty).then_some(ExclusionKey { values, group, outer_extents: outer, inner_extents: inner }))
     }
 
     fn digest_at(&self, key: &ExclusionKey, at: usize) -> Vec<u8> {
@@ -191,7 +192,7 @@ impl Comparisons {
 
     /// Returns the terms of a row's entries for the check, without the group.
     fn terms(&self, key: &ExclusionKey) -> BTreeSet<Vec<u8>> {
-        match self.outer {
+        match self.outer_position {
             Some(_) => key.extent_terms(),
             None => BTreeSet::from([self.unequal_digest(key).unwrap_or_default()]),
         }
@@ -200,20 +201,20 @@ impl Comparisons {
 
 impl ExclusionKey {
     fn extent_terms(&self) -> BTreeSet<Vec<u8>> {
-        let outer = self.outer.iter().copied().map(extents::term);
-        let Some(inner) = &self.inner else { return outer.collect() };
+        let outer = self.outer_extents.iter().copied().map(extents::term);
+        let Some(inner) = &self.inner_extents else { return outer.collect() };
         outer
             .flat_map(|outer| inner.iter().map(move |extent| [&outer[..], &extents::term(*extent)[..]].concat()))
             .collect()
     }
 
     /// Returns inclusive runs that contain one of the [`Self::extent_terms`] of every key that conflicts with this one.
-    fn overlapping(&self) -> Vec<[Vec<u8>; 2]> {
+    fn overlapping_term_ranges(&self) -> Vec<[Vec<u8>; 2]> {
         let mut runs = Vec::new();
-        for extent in &self.outer {
+        for extent in &self.outer_extents {
             let term = extents::term(*extent);
             for [first, last] in extents::overlapping(*extent) {
-                match &self.inner {
+                match &self.inner_extents {
                     Some(inner) if extents::is_only_term([&first[..], &last[..]], &term) => {
                         let nested = inner.iter().copied().flat_map(extents::overlapping);
                         runs.extend(nested.map(|run| run.map(|bound| [&term[..], &bound[..]].concat())));
@@ -230,7 +231,8 @@ impl ExclusionKey {
     fn intersects(&self, term: &[u8]) -> bool {
         let (outer, inner) = term.split_at(extents::TERM_BYTES.min(term.len()));
         let meets = |extents: &[Extent], term: &[u8]| extents.iter().any(|extent| extents::intersects(term, *extent));
-        meets(&self.outer[..], outer) && self.inner.as_deref().is_none_or(|own_inner| meets(own_inner, inner))
+        meets(&self.outer_extents[..], outer)
+            && self.inner_extents.as_deref().is_none_or(|own_inner| meets(own_inner, inner))
     }
 }
 
@@ -238,37 +240,37 @@ impl IndexExpressions {
     /// Evaluates the exclusion key of a row that satisfies the index's predicate.
     fn exclusion_key(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Option<ExclusionKey>> {
         let Some(comparisons) = &self.exclusion else { return Ok(None) };
-        comparisons.key(self.keys.iter().map(|key| key.eval(row, evaluator)).collect::<SqlResult<_>>()?)
+        comparisons.build_key(self.keys.iter().map(|key| key.eval(row, evaluator)).collect::<SqlResult<_>>()?)
     }
 
     /// Returns the column values of the entries that an inverted index has for the check of its exclusion constraint.
-    pub(super) fn check_entries(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
+    pub(super) fn exclusion_entries(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
         let Some((comparisons, key)) = self.exclusion.as_ref().zip(self.exclusion_key(row, evaluator)?) else {
             return Ok(Vec::new());
         };
-        Ok(comparisons.terms(&key).iter().map(|term| check_term(&key, term)).collect())
+        Ok(comparisons.terms(&key).iter().map(|term| exclusion_entry(&key, term)).collect())
     }
 }
 
-fn check_term(key: &ExclusionKey, term: &[u8]) -> Vec<Datum> {
+fn exclusion_entry(key: &ExclusionKey, term: &[u8]) -> Vec<Datum> {
     IndexCodec::term(CHECK_KEY, &[&key.group[..], term].concat())
 }
 
 impl IndexCodec {
     /// If the index belongs to an exclusion constraint, returns when that is checked.
     pub fn exclusion(&self) -> Option<Deferral> {
-        Some(self.compiled()?.exclusion.as_ref()?.deferral)
+        Some(self.compiled_expressions()?.exclusion.as_ref()?.deferral)
     }
 
-    fn comparisons(&self) -> SqlResult<(&IndexExpressions, &Comparisons)> {
+    fn exclusion_operators(&self) -> SqlResult<(&IndexExpressions, &ExclusionOperators)> {
         self.check()?;
-        let found = self.compiled().and_then(|computed| Some((computed, computed.exclusion.as_ref()?)));
+        let found = self.compiled_expressions().and_then(|computed| Some((computed, computed.exclusion.as_ref()?)));
         found.ok_or_else(|| SqlError::internal("an index has no exclusion constraint"))
     }
 
     /// Returns a row's key in the exclusion constraint, or `None` if the row cannot conflict with any other.
     pub fn exclusion_key(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Option<ExclusionKey>> {
-        let (computed, _) = self.comparisons()?;
+        let (computed, _) = self.exclusion_operators()?;
         match &computed.predicate {
             Some(predicate) if predicate.eval(row, evaluator)? != Datum::Bool(true) => Ok(None),
             _ => computed.exclusion_key(row, evaluator),
@@ -277,7 +279,7 @@ impl IndexCodec {
 
     /// Returns whether all operators of the exclusion constraint are true for the keys of two rows.
     pub fn conflicts(&self, one: &ExclusionKey, other: &ExclusionKey) -> SqlResult<bool> {
-        let (_, comparisons) = self.comparisons()?;
+        let (_, comparisons) = self.exclusion_operators()?;
         for (at, ComparedKey { comparison, column_type, .. }) in comparisons.keys.iter().enumerate() {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
@@ -296,15 +298,15 @@ impl IndexCodec {
 
     /// Returns key ranges that contain an entry of every row that conflicts with `key`.
     pub fn conflict_spans(&self, key: &ExclusionKey) -> SqlResult<Vec<KeyRange>> {
-        let (computed, comparisons) = self.comparisons()?;
-        if !computed.inverted {
+        let (computed, comparisons) = self.exclusion_operators()?;
+        if !computed.is_inverted {
             let prefix = self.prefix_of(key.values.clone())?;
             return Ok(vec![KeyRange::new(prefix.clone(), prefix_end(&prefix))]);
         }
-        let start = |term: &[u8]| self.form.key_of(&check_term(key, term));
+        let start = |term: &[u8]| self.form.key_of(&exclusion_entry(key, term));
         let end = |term: &[u8]| start(term).map(|prefix| prefix_end(&prefix));
-        if comparisons.outer.is_some() {
-            let runs = key.overlapping().into_iter();
+        if comparisons.outer_position.is_some() {
+            let runs = key.overlapping_term_ranges().into_iter();
             return runs.map(|[first, last]| Ok(KeyRange::new(start(&first)?, end(&last)?))).collect();
         }
         Ok(match comparisons.unequal_digest(key) {
@@ -318,7 +320,7 @@ impl IndexCodec {
 
     /// Returns false if the key of an entry in the [`IndexCodec::conflict_spans`] shows that its row does not conflict.
     pub fn may_conflict(&self, key: &ExclusionKey, entry: &[u8]) -> SqlResult<bool> {
-        if self.comparisons()?.1.outer.is_none() {
+        if self.exclusion_operators()?.1.outer_position.is_none() {
             return Ok(true);
         }
         let values = self.values(entry)?;
@@ -340,7 +342,7 @@ impl IndexCodec {
 }
 
 /// Returns the guard key of the node at `level` that contains `ordinal`, in the tree below `root`.
-fn node(root: &Bytes, level: u32, ordinal: u64) -> Bytes {
+fn node_guard_key(root: &Bytes, level: u32, ordinal: u64) -> Bytes {
     match level {
         ROOT_LEVEL => root.clone(),
         _ => [&root[..], &[level as u8][..], &(ordinal >> (2 * level)).to_be_bytes()[..]].concat().into(),
@@ -354,17 +356,17 @@ impl GuardKeys {
         for (root, keys) in groups {
             let (mut outer, mut inner_by_ordinal) = (Vec::new(), BTreeMap::<u64, Vec<Extent>>::new());
             for key in keys {
-                for &[start, end] in &key.outer {
-                    match &key.inner {
+                for &[start, end] in &key.outer_extents {
+                    match &key.inner_extents {
                         Some(inner) if start == end => inner_by_ordinal.entry(start).or_default().extend(inner),
                         _ => outer.push([start, end]),
                     }
                 }
             }
-            guards.cover(root, outer);
+            guards.add_extent_locks(root, outer);
             for (ordinal, inner) in inner_by_ordinal {
-                guards.share_path(root, ordinal);
-                guards.cover(&node(root, 0, ordinal), inner);
+                guards.add_shared_path_locks(root, ordinal);
+                guards.add_extent_locks(&node_guard_key(root, 0, ordinal), inner);
             }
         }
         for keys in [&mut guards.exclusive, &mut guards.shared] {
@@ -376,28 +378,28 @@ impl GuardKeys {
     }
 
     /// Adds the locks for these extents in the tree below `root`.
-    fn cover(&mut self, root: &Bytes, all: Vec<Extent>) {
-        for extent in coalesced(all) {
+    fn add_extent_locks(&mut self, root: &Bytes, all: Vec<Extent>) {
+        for extent in coalesce_extents(all) {
             // Every other writer in the tree locks the root, so its exclusive lock needs no others.
             if extent != extents::ALL {
-                self.share_path(root, extent[0]);
+                self.add_shared_path_locks(root, extent[0]);
             }
             let (mut start, end) = (u128::from(extent[0]), u128::from(extent[1]) + 1);
             while start < end {
                 let level = start.trailing_zeros().min((end - start).ilog2()) / 2;
-                self.exclusive.push(node(root, level, start as u64));
+                self.exclusive.push(node_guard_key(root, level, start as u64));
                 start += 1u128 << (2 * level);
             }
         }
     }
 
-    fn share_path(&mut self, root: &Bytes, ordinal: u64) {
-        self.shared.extend((0..=ROOT_LEVEL).map(|level| node(root, level, ordinal)));
+    fn add_shared_path_locks(&mut self, root: &Bytes, ordinal: u64) {
+        self.shared.extend((0..=ROOT_LEVEL).map(|level| node_guard_key(root, level, ordinal)));
     }
 }
 
 /// Merges the extents that intersect or touch.
-fn coalesced(mut extents: Vec<Extent>) -> Vec<Extent> {
+fn coalesce_extents(mut extents: Vec<Extent>) -> Vec<Extent> {
     extents.sort_unstable();
     extents.dedup_by(|later, earlier| {
         let touches = later[0] <= earlier[1].saturating_add(1);
@@ -422,7 +424,7 @@ mod tests {
     }
 
     fn key(outer: Vec<Extent>, inner: Option<Vec<Extent>>) -> ExclusionKey {
-        ExclusionKey { values: Vec::new(), group: Vec::new(), outer, inner }
+        ExclusionKey { values: Vec::new(), group: Vec::new(), outer_extents: outer, inner_extents: inner }
     }
 
     fn intersect(one: &[Extent], other: &[Extent]) -> bool {
@@ -438,7 +440,7 @@ mod tests {
     }
 
     fn is_found(stored: &ExclusionKey, key: &ExclusionKey) -> bool {
-        let runs = key.overlapping();
+        let runs = key.overlapping_term_ranges();
         let is_scanned = |term: &Vec<u8>| runs.iter().any(|[first, last]| first <= term && term <= last);
         stored.extent_terms().iter().any(|term| is_scanned(term) && key.intersects(term))
     }

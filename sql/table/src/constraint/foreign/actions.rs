@@ -19,7 +19,7 @@ use catalog::{
 use kv::RowLockMode;
 use pg::{Operation, WriteKind};
 
-use super::{at, exactly, merging, name_of, removed_keys};
+use super::{convert_losslessly, encode_lookup_key, nondeterministic_collator, project_columns, removed_keys};
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
@@ -42,7 +42,7 @@ pub struct Statement {
 
 /// The ON DELETE or ON UPDATE action of one foreign key, with the referencing table that it changes.
 #[derive(Clone, Copy)]
-struct KeyAction<'a> {
+struct ReferentialAction<'a> {
     child: &'a Table,
     key: &'a ForeignKeyDescriptor,
     action: Action,
@@ -50,7 +50,7 @@ struct KeyAction<'a> {
     on_delete: bool,
 }
 
-impl KeyAction<'_> {
+impl ReferentialAction<'_> {
     fn deletes(self) -> bool {
         self.on_delete && self.action == Action::Cascade
     }
@@ -61,8 +61,8 @@ impl KeyAction<'_> {
 
     /// Returns the SQL statement that performs the referential action. Its parameters are the old parent key, followed
     /// by the new key for ON UPDATE CASCADE.
-    fn text(self, catalog: &catalog::CatalogSnapshot) -> String {
-        let KeyAction { child, key, action, on_delete } = self;
+    fn to_sql(self, catalog: &catalog::CatalogSnapshot) -> String {
+        let ReferentialAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
         let each = |operator: &str, first: usize| {
             Vec::from_iter(
@@ -74,7 +74,7 @@ impl KeyAction<'_> {
         let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
         let table = format!("{only}{}.{}", quoted(&child.schema), quoted(&child.name));
         let collated = |(test, at): (String, &usize)| {
-            let parent = catalog.by_id(key.parent).filter(|parent| merging(parent, *at).is_some());
+            let parent = catalog.by_id(key.parent).filter(|parent| nondeterministic_collator(parent, *at).is_some());
             let id = parent.and_then(|parent| pg::oids::object_of(parent.declared_collation(&parent.columns[*at])?));
             match id.and_then(|id| catalog.object(id)) {
                 Some(collation) => format!("{test} COLLATE {}.{}", quoted(&collation.schema), quoted(&collation.name)),
@@ -107,7 +107,7 @@ impl ConstraintEnforcer<'_> {
         let Some(EventKind::Removal { action, new, .. }) = events.first().map(|event| &event.kind) else {
             return Ok(());
         };
-        let key_action = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
+        let key_action = ReferentialAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
         catalog
@@ -129,8 +129,13 @@ impl ConstraintEnforcer<'_> {
                 Vec::from_iter(leaves.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key))));
             copies.retain(|(table, key)| catalog.declared_key(table, key).1.id == declared.id);
             if copies.iter().all(|(_, copy)| copy.id >= key.id) {
-                self.queue_statements(queue, KeyAction { child: root, key: declared, ..key_action }, &copies, &events)
-                    .await?;
+                self.queue_statements(
+                    queue,
+                    ReferentialAction { child: root, key: declared, ..key_action },
+                    &copies,
+                    &events,
+                )
+                .await?;
             }
         }
         if key_action.action == Action::SetDefault {
@@ -154,7 +159,7 @@ impl ConstraintEnforcer<'_> {
 
     /// Whether the action must run as SQL, because triggers, rules, defaults, domains, generated columns or
     /// user-defined functions are involved.
-    fn needs_statement(&self, action: KeyAction<'_>) -> SqlResult<bool> {
+    fn needs_statement(&self, action: ReferentialAction<'_>) -> SqlResult<bool> {
         let child = action.child;
         Ok(match action.deletes() {
             _ if self.state.catalog.has_rules(child.id) => true,
@@ -171,7 +176,7 @@ impl ConstraintEnforcer<'_> {
     async fn queue_statements(
         &self,
         queue: &mut EventQueue,
-        action: KeyAction<'_>,
+        action: ReferentialAction<'_>,
         holders: &[(&Table, &ForeignKeyDescriptor)],
         events: &[Event],
     ) -> SqlResult<()> {
@@ -179,11 +184,11 @@ impl ConstraintEnforcer<'_> {
             // The statements read the latest rows, but must not change one that the transaction's snapshot lacks. This
             // is PostgreSQL's crosscheck.
             for (table, key) in holders {
-                let mut children = self.children_of_removed(table, key, events)?;
+                let mut children = self.scan_children_of_removed(table, key, events)?;
                 while children.next_locked(&self.state.locking, action.lock_mode()).await?.is_some() {}
             }
         }
-        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.text(&self.state.catalog)));
+        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.to_sql(&self.state.catalog)));
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
         let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
         for (old, new) in removed_keys(events) {
@@ -202,12 +207,12 @@ impl ConstraintEnforcer<'_> {
     async fn change_children(
         &self,
         queue: &mut EventQueue,
-        action: KeyAction<'_>,
+        action: ReferentialAction<'_>,
         events: &[Event],
         settings: &FormatSettings,
     ) -> SqlResult<()> {
-        let KeyAction { child, key, .. } = action;
-        let mut children = self.children_of_removed(child, key, events)?;
+        let ReferentialAction { child, key, .. } = action;
+        let mut children = self.scan_children_of_removed(child, key, events)?;
         let (target, txn) = (Arc::clone(&children.target), children.view.reading_newest());
         let conflict_check = match self.reader.is_unpublished(child.storage_id) {
             true => ConflictCheck::Read,
@@ -225,7 +230,7 @@ impl ConstraintEnforcer<'_> {
                 changes.iter().try_for_each(|change| self.queue_row(queue, child, RowChange::Delete(&change.row)))?;
                 continue;
             }
-            changes.iter_mut().try_for_each(|change| self.assign(action, change, &new_keys, settings))?;
+            changes.iter_mut().try_for_each(|change| self.assign_key_columns(action, change, &new_keys, settings))?;
             for at in target.update(&txn, &changes, options).await? {
                 self.queue_row(queue, child, RowChange::Update(&changes[at].old, &changes[at].row))?;
             }
@@ -234,31 +239,36 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    /// For ON UPDATE CASCADE, maps each old key (encoded by [`name_of`]) to the referenced row's new values.
-    fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
+    /// For ON UPDATE CASCADE, maps each old key (encoded by [`encode_lookup_key`]) to the referenced row's new values.
+    fn new_keys<'e>(
+        &self,
+        action: ReferentialAction<'_>,
+        events: &'e [Event],
+    ) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
         let (encodings, mut new_keys) = (self.child_encodings(action.child, action.key)?, BTreeMap::new());
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
-            if let Some(old) = self.of_children(action.child, action.key, old)? {
-                new_keys.entry(name_of(&old, &encodings)).or_insert(new);
+            if let Some(old) = self.to_child_types(action.child, action.key, old)? {
+                new_keys.entry(encode_lookup_key(&old, &encodings)).or_insert(new);
             }
         }
         Ok(new_keys)
     }
 
-    fn assign(
+    fn assign_key_columns(
         &self,
-        action: KeyAction<'_>,
+        action: ReferentialAction<'_>,
         change: &mut Change,
         new_keys: &BTreeMap<Bytes, &[Datum]>,
         settings: &FormatSettings,
     ) -> SqlResult<()> {
-        let KeyAction { child, key, .. } = action;
+        let ReferentialAction { child, key, .. } = action;
         change.old.clone_from(&change.row);
         if action.action == Action::SetNull {
             key.set_by(action.on_delete).into_iter().for_each(|at| change.row[at] = Datum::Null);
             return Ok(());
         }
-        let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &self.child_encodings(child, key)?));
+        let new = new_keys
+            .get(&encode_lookup_key(&project_columns(&change.old, &key.columns), &self.child_encodings(child, key)?));
         let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
         let parent = self.parent(key)?;
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
@@ -266,7 +276,7 @@ impl ConstraintEnforcer<'_> {
             change.row[*at] = match from.pg_type {
                 // A `character` column without a length keeps the parent's trailing blanks.
                 PgType::Bpchar if to == PgType::Bpchar.plain() => values::datum(values::value(value, from)?, to)?,
-                _ => exactly(value, from.pg_type, to, settings)?,
+                _ => convert_losslessly(value, from.pg_type, to, settings)?,
             };
         }
         Ok(())

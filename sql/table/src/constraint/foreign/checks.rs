@@ -10,7 +10,7 @@ use catalog::{
     types::Datum,
 };
 
-use super::{at, encodings_of, name_of, needs_parent, parent_values, removed_keys};
+use super::{encode_lookup_key, encodings_of, needs_parent, parent_values, project_columns, removed_keys};
 use crate::{
     codec::TableCodec,
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -37,7 +37,7 @@ impl ConstraintEnforcer<'_> {
                 && needs_parent(key, values)
             {
                 let position = parent_values(child, parent, key, values)?.map(|values| {
-                    *positions.entry(name_of(&values, &encodings)).or_insert_with(|| {
+                    *positions.entry(encode_lookup_key(&values, &encodings)).or_insert_with(|| {
                         searched.push(values);
                         searched.len() - 1
                     })
@@ -45,13 +45,13 @@ impl ConstraintEnforcer<'_> {
                 rows.push((position, (row_key, values)));
             }
         }
-        let missing = self.missing(key, &searched).await?;
+        let missing = self.find_missing_parents(key, &searched).await?;
         let failed =
             Vec::from_iter(rows.into_iter().filter(|(at, _)| at.is_none_or(|at| missing[at])).map(|(_, row)| row));
         if failed.is_empty() {
             return Ok(());
         }
-        Box::pin(self.remaining(child, key, &failed))
+        Box::pin(self.find_remaining_violation(child, key, &failed))
             .await?
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
@@ -59,7 +59,7 @@ impl ConstraintEnforcer<'_> {
     /// Given child rows whose parent is missing, returns the foreign key values of one that still violates the
     /// constraint. Rows that were deleted or given other values in the meantime are skipped; an update queues its own
     /// check.
-    async fn remaining(
+    async fn find_remaining_violation(
         &self,
         child: &Table,
         key: &ForeignKeyDescriptor,
@@ -73,7 +73,10 @@ impl ConstraintEnforcer<'_> {
             }
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
             match stored.map(|value| codec.decode(row_key, &value)).transpose()? {
-                Some(row) if name_of(&at(&row, &key.columns), &encodings) == name_of(values, &encodings) => {
+                Some(row)
+                    if encode_lookup_key(&project_columns(&row, &key.columns), &encodings)
+                        == encode_lookup_key(values, &encodings) =>
+                {
                     return Ok(Some(values.clone()));
                 }
                 // The row under this key has other foreign key values now. The original row may have moved to another
@@ -85,10 +88,10 @@ impl ConstraintEnforcer<'_> {
         }
         // These rows are no longer under their old keys. An update may have changed their primary keys, so search for
         // them by their foreign key values.
-        let mut children = self.children(child, key, &vanished)?;
+        let mut children = self.scan_children(child, key, &vanished)?;
         while let Some(found) = children.next().await? {
             if let Some(first) = found.first() {
-                return Ok(Some(at(&first.row, &key.columns)));
+                return Ok(Some(project_columns(&first.row, &key.columns)));
             }
         }
         Ok(None)
@@ -110,17 +113,19 @@ impl ConstraintEnforcer<'_> {
         {
             for holder in catalog.referenced_partitions(parent.id) {
                 if holder.family.partitioned_by.is_none() {
-                    let present = self.present(holder, &catalog.key_within(key, holder)?, &old).await?;
+                    let present = self.find_present_parents(holder, &catalog.key_within(key, holder)?, &old).await?;
                     is_back.iter_mut().zip(present).for_each(|(is_back, is_present)| *is_back |= is_present);
                 }
             }
         }
         let removed = old.iter().zip(is_back).filter(|(_, is_back)| !is_back);
         let child_keys = removed
-            .filter_map(|(old, _)| self.of_children(child, key, old).transpose())
+            .filter_map(|(old, _)| self.to_child_types(child, key, old).transpose())
             .collect::<SqlResult<Vec<_>>>()?;
-        let Some(row) = self.children(child, key, &child_keys)?.any(&self.state.locking).await? else { return Ok(()) };
-        let values = parent_values(child, self.parent(key)?, key, &at(&row, &key.columns))?;
+        let Some(row) = self.scan_children(child, key, &child_keys)?.any(&self.state.locking).await? else {
+            return Ok(());
+        };
+        let values = parent_values(child, self.parent(key)?, key, &project_columns(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
         Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
     }

@@ -14,7 +14,9 @@ use catalog::{
 use kv::{OnLocked, RowLockMode, SpanOptions, Txn};
 use proto::KeyRange;
 
-use super::{at, merging, name_of, parents::changed, removed_keys};
+use super::{
+    encode_lookup_key, nondeterministic_collator, parents::parent_changed_error, project_columns, removed_keys,
+};
 use crate::{
     codec::KeyForm,
     constraint::{ConstraintEnforcer, Event},
@@ -65,8 +67,8 @@ pub(super) struct ChildScan<'a> {
     pub view: Txn,
     key: &'a ForeignKeyDescriptor,
     encodings: Vec<crate::codec::key::KeyColumn>,
-    /// The referenced keys to search for, encoded by [`name_of`].
-    names: BTreeSet<Bytes>,
+    /// The referenced keys to search for, encoded by [`encode_lookup_key`].
+    lookup_keys: BTreeSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
     /// Whether the scanned index starts with all columns of the foreign key, so that the scan returns only referencing
@@ -103,10 +105,11 @@ impl ChildScan<'_> {
         }))
     }
 
-    fn child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
+    fn decode_if_child(&self, old_key: Bytes, value: Option<Bytes>) -> SqlResult<Option<Change>> {
         let Some(value) = value else { return Ok(None) };
         let row = self.target.codec.decode(&old_key, &value)?;
-        let is_child = self.names.contains(&name_of(&at(&row, &self.key.columns), &self.encodings));
+        let is_child =
+            self.lookup_keys.contains(&encode_lookup_key(&project_columns(&row, &self.key.columns), &self.encodings));
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 
@@ -118,7 +121,7 @@ impl ChildScan<'_> {
         }
         keys.into_iter()
             .zip(values)
-            .filter_map(|(key, value)| self.child(key, value).transpose())
+            .filter_map(|(key, value)| self.decode_if_child(key, value).transpose())
             .collect::<SqlResult<_>>()
             .map(Some)
     }
@@ -142,8 +145,8 @@ impl ChildScan<'_> {
         for (key, row) in keys.into_iter().zip(rows) {
             let value = row.value.clone();
             children.extend(match locking.version(&self.view, &self.target.table, &key, row, &lock).await? {
-                RowVersion::Updated(key, value) => self.child(key, Some(value))?,
-                RowVersion::Unchanged => self.child(key, value)?,
+                RowVersion::Updated(key, value) => self.decode_if_child(key, Some(value))?,
+                RowVersion::Unchanged => self.decode_if_child(key, value)?,
                 RowVersion::Absent | RowVersion::SelfModified(_) => None,
             });
         }
@@ -161,11 +164,11 @@ impl ChildScan<'_> {
                 let locked =
                     self.view.lock_rows(std::slice::from_ref(&old_key), &lock).await?.pop().unwrap_or_default();
                 let (key, locked) = self.view.follow_row(old_key, locked, &lock).await?;
-                if let Some(child) = self.child(key, locked.value)? {
+                if let Some(child) = self.decode_if_child(key, locked.value)? {
                     return Ok(Some(child.row));
                 }
                 if locked.fate == kv::RowStatus::Untraceable || locking.isolation == Isolation::Serializable {
-                    return Err(changed());
+                    return Err(parent_changed_error());
                 }
             }
         }
@@ -176,18 +179,18 @@ impl ChildScan<'_> {
 impl ConstraintEnforcer<'_> {
     /// Starts a scan for the rows of `child` that reference a deleted or updated parent key. The keys come from the
     /// [`crate::constraint::EventKind::Removal`] `events`.
-    pub(super) fn children_of_removed<'k>(
+    pub(super) fn scan_children_of_removed<'k>(
         &self,
         child: &Table,
         key: &'k ForeignKeyDescriptor,
         events: &[Event],
     ) -> SqlResult<ChildScan<'k>> {
-        let child_keys = removed_keys(events).filter_map(|(old, _)| self.of_children(child, key, old).transpose());
-        self.children(child, key, &child_keys.collect::<SqlResult<Vec<_>>>()?)
+        let child_keys = removed_keys(events).filter_map(|(old, _)| self.to_child_types(child, key, old).transpose());
+        self.scan_children(child, key, &child_keys.collect::<SqlResult<Vec<_>>>()?)
     }
 
     /// Starts a scan for the rows of `child` that have one of the `child_keys` values in the columns of `key`.
-    pub(super) fn children<'k>(
+    pub(super) fn scan_children<'k>(
         &self,
         child: &Table,
         key: &'k ForeignKeyDescriptor,
@@ -198,8 +201,11 @@ impl ConstraintEnforcer<'_> {
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
         // An index cannot find the texts that are equal only under the parent's collation.
         let encodings = self.child_encodings(child, key)?;
-        let columns =
-            key.columns.iter().zip(&encodings).filter(|(at, encoding)| encoding.collator == merging(child, **at));
+        let columns = key
+            .columns
+            .iter()
+            .zip(&encodings)
+            .filter(|(at, encoding)| encoding.collator == nondeterministic_collator(child, **at));
         let searchable = Vec::from_iter(columns.map(|(at, _)| *at));
         let (index, leading) = best_index(&target, &readable, key, &searchable, self.state.catalog.by_id(key.parent));
         let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
@@ -210,7 +216,7 @@ impl ConstraintEnforcer<'_> {
         };
         let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::new());
         for values in child_keys {
-            match prefix_of(at(values, &places)) {
+            match prefix_of(project_columns(values, &places)) {
                 Ok(start) if starts.insert(start.clone()) => {
                     spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
                 }
@@ -220,7 +226,7 @@ impl ConstraintEnforcer<'_> {
             }
         }
         Ok(ChildScan {
-            names: child_keys.iter().map(|values| name_of(values, &encodings)).collect(),
+            lookup_keys: child_keys.iter().map(|values| encode_lookup_key(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
             pairs: VecDeque::new(),

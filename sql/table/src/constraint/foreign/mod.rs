@@ -48,25 +48,25 @@ impl ConstraintEnforcer<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
-    /// Returns the encodings under which [`name_of`] finds the children of a parent. As in PostgreSQL 15, texts are
+    /// Returns the encodings under which [`encode_lookup_key`] finds the children of a parent. As in PostgreSQL 15, texts are
     /// compared under the parent's collation if that is nondeterministic, and otherwise under the child's.
     fn child_encodings(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Vec<key::KeyColumn>> {
         let (parent, mut encodings) = (self.parent(key)?, encodings_of(child, &key.columns));
         for (encoding, at) in encodings.iter_mut().zip(&key.referenced) {
-            encoding.collator = merging(parent, *at).or(encoding.collator);
+            encoding.collator = nondeterministic_collator(parent, *at).or(encoding.collator);
         }
         Ok(encodings)
     }
 
     /// Converts a parent's key values to the types of the child's foreign key columns. Returns `None` if a value does
     /// not fit its new type, so that no child row can match.
-    fn of_children(
+    fn to_child_types(
         &self,
         child: &Table,
         key: &ForeignKeyDescriptor,
         values: &[Datum],
     ) -> SqlResult<Option<Vec<Datum>>> {
-        converted(values, &types_of(self.parent(key)?, &key.referenced), &types_of(child, &key.columns))
+        convert_values(values, &types_of(self.parent(key)?, &key.referenced), &types_of(child, &key.columns))
     }
 }
 
@@ -89,7 +89,7 @@ fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item =
 
 /// Returns a row's values in the foreign key's columns, or `None` if the row needs no parent.
 pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Datum>> {
-    Some(at(row, &key.columns)).filter(|values| needs_parent(key, values))
+    Some(project_columns(row, &key.columns)).filter(|values| needs_parent(key, values))
 }
 
 /// Converts a child's foreign key values to the types of the parent's columns. Returns `None` if a value is NULL or
@@ -103,12 +103,17 @@ pub fn parent_values(
     if values.iter().any(Datum::is_null) {
         return Ok(None);
     }
-    converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
+    convert_values(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
 /// If `change` deletes or updates a key of `table` that the foreign key `key` references, returns the event that checks
 /// or changes the referencing rows in the table `child`.
-pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
+pub(super) fn removal_event(
+    table: &Table,
+    child: u32,
+    key: &ForeignKeyDescriptor,
+    change: RowChange<'_>,
+) -> Option<Event> {
     let (old, new) = match change {
         RowChange::Insert(_) => return None,
         RowChange::Delete(old) => (old, None),
@@ -128,7 +133,10 @@ pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, cha
     }
     let action = if new.is_some() { key.on_update } else { key.on_delete };
     let deferral = if action == Action::NoAction { key.deferral } else { Deferral::Never };
-    let (old, new) = (at(old, &key.referenced), new.map(|new| at(new, &key.referenced)).unwrap_or_default());
+    let (old, new) = (
+        project_columns(old, &key.referenced),
+        new.map(|new| project_columns(new, &key.referenced)).unwrap_or_default(),
+    );
     Some(Event { table, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
 }
 
@@ -140,7 +148,7 @@ fn removed_keys(events: &[Event]) -> impl Iterator<Item = (&[Datum], &[Datum])> 
     })
 }
 
-pub(super) fn at(row: &[Datum], positions: &[usize]) -> Vec<Datum> {
+pub(super) fn project_columns(row: &[Datum], positions: &[usize]) -> Vec<Datum> {
     positions.iter().map(|at| row[*at].clone()).collect()
 }
 
@@ -148,22 +156,26 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
     positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect()
 }
 
-/// Returns the encodings that [`name_of`] uses for the columns at `positions`.
+/// Returns the encodings that [`encode_lookup_key`] uses for the columns at `positions`.
 fn encodings_of(table: &Table, positions: &[usize]) -> Vec<key::KeyColumn> {
     let encoding = |at: &usize| {
         let key_type = table.columns[*at].column_type.pg_type.plain().key_type();
-        key::KeyColumn { nullable: true, collator: merging(table, *at), ..key::KeyColumn::primary(key_type) }
+        key::KeyColumn {
+            nullable: true,
+            collator: nondeterministic_collator(table, *at),
+            ..key::KeyColumn::primary(key_type)
+        }
     };
     positions.iter().map(encoding).collect()
 }
 
 /// Returns the collator of the column at position `at` if it is nondeterministic.
-fn merging(table: &Table, at: usize) -> Option<pg::collation::Collator> {
+fn nondeterministic_collator(table: &Table, at: usize) -> Option<pg::collation::Collator> {
     table.columns[at].collator.filter(|collator| !collator.is_deterministic())
 }
 
 /// Encodes values as a lookup key: equal values get equal bytes.
-fn name_of(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
+fn encode_lookup_key(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
     let mut name = BytesMut::new();
     for (value, encoding) in values.iter().zip(encodings) {
         key::encode(value, *encoding, &mut name);
@@ -173,15 +185,15 @@ fn name_of(values: &[Datum], encodings: &[key::KeyColumn]) -> Bytes {
 
 /// Converts `values` from the types `from` to the types `to`. Returns `None` if a value cannot be represented exactly,
 /// such as 1.5 as an integer.
-fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
+fn convert_values(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
         // The type `character` ignores trailing blanks. Converted to it, the text `'a '` would wrongly match `'a'`, so
         // treat such a text as not convertible.
         let is_padded =
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
-        match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
+        match convert_losslessly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
             Ok(_) if is_padded() => Ok(None),
-            Ok(new) if is_cut(value, &new, *from, *to) => Ok(None),
+            Ok(new) if is_lossy(value, &new, *from, *to) => Ok(None),
             Ok(value) => Ok(Some(value)),
             Err(error) if error.sqlstate.0.starts_with("22") || error.sqlstate == SqlState::CHECK_VIOLATION => Ok(None),
             Err(error) => Err(error),
@@ -192,15 +204,16 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
 
 /// Returns whether converting `value` to `new` has lost a part of it: a time of day, digits of a float, or the end of a
 /// long name.
-fn is_cut(value: &Datum, new: &Datum, from: PgType, to: PgType) -> bool {
+fn is_lossy(value: &Datum, new: &Datum, from: PgType, to: PgType) -> bool {
     from != to
         && matches!(to.below_domains(), PgType::Date | PgType::Float4 | PgType::Name)
-        && !exactly(new, to, from.below_domains().plain(), &DEFAULT_SETTINGS).is_ok_and(|back| back == *value)
+        && !convert_losslessly(new, to, from.below_domains().plain(), &DEFAULT_SETTINGS)
+            .is_ok_and(|back| back == *value)
 }
 
 /// Converts a value to the column type `to`. Unlike a cast, it fails rather than round 1.5 to an integer, because it
 /// converts through the value's text form.
-fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
+fn convert_losslessly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());
     }
@@ -211,7 +224,7 @@ fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSetting
         _ => None,
     };
     if let Some(float) = float {
-        return exactly(&float, to.pg_type.below_domains(), to, settings);
+        return convert_losslessly(&float, to.pg_type.below_domains(), to, settings);
     }
     let out_of_range =
         |_| SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", to.pg_type.sql_name()));

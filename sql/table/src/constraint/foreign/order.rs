@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{ForeignKeyDescriptor, Table, error::SqlResult, foreign_key::Action};
 
-use super::{at, name_of};
+use super::{encode_lookup_key, project_columns};
 use crate::constraint::{
     ConstraintEnforcer, Event, EventKind,
-    queue::{are_alike, grouped, is_action},
+    queue::{are_alike, group_events, is_action},
 };
 
 /// The events of a batch that are the same check or action, for different rows.
@@ -33,7 +33,7 @@ struct ActionWrites<'a> {
 
 impl ActionWrites<'_> {
     /// Returns whether the action may remove rows of `table`, or change one of these columns in them.
-    fn changes(&self, table: &Table, columns: &[usize]) -> bool {
+    fn may_change(&self, table: &Table, columns: &[usize]) -> bool {
         self.child.id == table.id
             && self.columns.as_ref().is_none_or(|column| column.iter().any(|at| columns.contains(at)))
     }
@@ -55,7 +55,7 @@ impl ActionWrites<'_> {
 impl ConstraintEnforcer<'_> {
     /// Splits a batch into groups of alike events, in an order that has the outcome of running them one by one. The
     /// tables that the events read must be locked.
-    pub(in crate::constraint) async fn in_safe_order(&self, batch: Vec<Event>) -> SqlResult<Vec<Vec<Event>>> {
+    pub(in crate::constraint) async fn group_in_safe_order(&self, batch: Vec<Event>) -> SqlResult<Vec<Vec<Event>>> {
         let mut groups = Vec::<EventGroup>::new();
         for (position, event) in batch.into_iter().enumerate() {
             match groups.iter_mut().find(|group| are_alike(&group.events[0], &event)) {
@@ -68,7 +68,7 @@ impl ConstraintEnforcer<'_> {
         }
         let mut keeps_order = vec![false; groups.len()];
         for at in 0..groups.len() {
-            for other in self.interfering(&groups, at).await? {
+            for other in self.interfering_groups(&groups, at).await? {
                 (keeps_order[at], keeps_order[other]) = (true, true);
             }
         }
@@ -81,12 +81,12 @@ impl ConstraintEnforcer<'_> {
             }
         }
         ordered.sort_by_key(|(position, _)| *position);
-        actions.extend(grouped(ordered.into_iter().map(|(_, event)| event), true));
+        actions.extend(group_events(ordered.into_iter().map(|(_, event)| event), true));
         actions.extend(checks);
         Ok(actions)
     }
 
-    fn write_of(&self, event: &Event) -> Option<ActionWrites<'_>> {
+    fn action_writes(&self, event: &Event) -> Option<ActionWrites<'_>> {
         let EventKind::Removal { child, action, new, .. } = &event.kind else { return None };
         let (child, key) = self.foreign_key(*child, event.constraint).filter(|_| is_action(event))?;
         let deletes = new.is_empty() && *action == Action::Cascade;
@@ -94,17 +94,17 @@ impl ConstraintEnforcer<'_> {
     }
 
     /// Returns the groups of actions whose order relative to the group `at` may change the outcome.
-    async fn interfering(&self, groups: &[EventGroup], at: usize) -> SqlResult<Vec<usize>> {
+    async fn interfering_groups(&self, groups: &[EventGroup], at: usize) -> SqlResult<Vec<usize>> {
         let (event, catalog) = (&groups[at].events[0], &self.state.catalog);
         let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
         let mut writes =
-            Vec::from_iter(others.filter_map(|(other, queued)| Some((other, self.write_of(&queued.events[0])?))));
-        match (&event.kind, self.write_of(event)) {
+            Vec::from_iter(others.filter_map(|(other, queued)| Some((other, self.action_writes(&queued.events[0])?))));
+        match (&event.kind, self.action_writes(event)) {
             (_, Some(event_write)) => writes.retain(|(_, other)| {
                 let is_same_table = event_write.child.id == other.child.id;
                 (catalog.has_triggers(event_write.child.id) && catalog.has_triggers(other.child.id))
                     || (is_same_table && event_write.may_fail())
-                    || (event_write.columns.is_some() && event_write.changes(other.child, &other.key.columns))
+                    || (event_write.columns.is_some() && event_write.may_change(other.child, &other.key.columns))
             }),
             (EventKind::Reference { .. }, _)
                 if let Some((child, key)) = self.foreign_key(event.table, event.constraint) =>
@@ -114,14 +114,14 @@ impl ConstraintEnforcer<'_> {
                     let changes_parents = holds_parents
                         && catalog
                             .key_within(key, other.child)
-                            .is_ok_and(|within| other.changes(other.child, &within.referenced));
-                    changes_parents || other.changes(child, &key.columns)
+                            .is_ok_and(|within| other.may_change(other.child, &within.referenced));
+                    changes_parents || other.may_change(child, &key.columns)
                 });
             }
             (EventKind::Removal { child, .. }, _)
                 if let Some((child, key)) = self.foreign_key(*child, event.constraint) =>
             {
-                writes.retain(|(_, other)| other.changes(child, &key.columns));
+                writes.retain(|(_, other)| other.may_change(child, &key.columns));
                 if !writes.is_empty()
                     && writes.iter().all(|(_, other)| other.only_removes())
                     && !self.has_child_removed_later(child, key, &groups[at], groups, &writes).await?
@@ -148,11 +148,11 @@ impl ConstraintEnforcer<'_> {
         for (group, write) in writes {
             removed.push(self.first_positions(child, write.key, &groups[*group])?);
         }
-        let mut children = self.children_of_removed(child, key, &checks.events)?;
+        let mut children = self.scan_children_of_removed(child, key, &checks.events)?;
         while let Some(rows) = children.next().await? {
             for row in rows.iter().map(|change| &change.row) {
-                let removal = removed.iter().filter_map(|positions| positions.of(row)).min();
-                if removal.zip(checked.of(row)).is_some_and(|(removal, check)| check < removal) {
+                let removal = removed.iter().filter_map(|positions| positions.position_of(row)).min();
+                if removal.zip(checked.position_of(row)).is_some_and(|(removal, check)| check < removal) {
                     return Ok(true);
                 }
             }
@@ -168,8 +168,8 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<KeyPositions<'k>> {
         let (encodings, mut positions) = (self.child_encodings(child, key)?, BTreeMap::new());
         for ((old, _), position) in super::removed_keys(&group.events).zip(&group.positions) {
-            if let Some(old) = self.of_children(child, key, old)? {
-                positions.entry(name_of(&old, &encodings)).or_insert(*position);
+            if let Some(old) = self.to_child_types(child, key, old)? {
+                positions.entry(encode_lookup_key(&old, &encodings)).or_insert(*position);
             }
         }
         Ok(KeyPositions { key, encodings, positions })
@@ -185,7 +185,7 @@ struct KeyPositions<'a> {
 
 impl KeyPositions<'_> {
     /// Returns the position of the first event that concerns this referencing row.
-    fn of(&self, row: &[catalog::types::Datum]) -> Option<usize> {
-        self.positions.get(&name_of(&at(row, &self.key.columns), &self.encodings)).copied()
+    fn position_of(&self, row: &[catalog::types::Datum]) -> Option<usize> {
+        self.positions.get(&encode_lookup_key(&project_columns(row, &self.key.columns), &self.encodings)).copied()
     }
 }

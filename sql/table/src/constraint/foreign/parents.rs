@@ -11,7 +11,7 @@ use catalog::{
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
 
-use super::{at, child_values, encodings_of, name_of, parent_values};
+use super::{child_values, encode_lookup_key, encodings_of, parent_values, project_columns};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
@@ -90,18 +90,25 @@ pub async fn orphans<'t>(
 impl ConstraintEnforcer<'_> {
     /// Returns, for each foreign key value in `keys`, whether its parent row is missing. Locks the parent rows that
     /// exist, so that they cannot be deleted or get another key until this transaction ends.
-    pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+    pub(super) async fn find_missing_parents(
+        &self,
+        key: &ForeignKeyDescriptor,
+        keys: &[Vec<Datum>],
+    ) -> SqlResult<Vec<bool>> {
         let holders = self.state.catalog.holders(key)?;
         if let [(only, key)] = &holders[..] {
-            return self.missing_in(only, key, keys).await;
+            return self.find_missing_in_table(only, key, keys).await;
         }
-        let present =
-            try_join_all(Vec::from_iter(holders.iter().map(|(holder, key)| self.present(holder, key, keys)))).await?;
+        let present = try_join_all(Vec::from_iter(
+            holders.iter().map(|(holder, key)| self.find_present_parents(holder, key, keys)),
+        ))
+        .await?;
         let mut missing = vec![true; keys.len()];
         for ((holder, key), present) in holders.iter().zip(present) {
             let places = Vec::from_iter((0..keys.len()).filter(|place| present[*place]));
-            let missing_flags =
-                self.missing_in(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone()))).await?;
+            let missing_flags = self
+                .find_missing_in_table(holder, key, &Vec::from_iter(places.iter().map(|place| keys[*place].clone())))
+                .await?;
             places.into_iter().zip(missing_flags).for_each(|(place, is_missing)| missing[place] = is_missing);
         }
         Ok(missing)
@@ -109,7 +116,7 @@ impl ConstraintEnforcer<'_> {
 
     /// Returns, for each of `keys`, whether `parent` has no such row, and locks the rows that exist. `parent` is an
     /// unpartitioned table or a single partition.
-    async fn missing_in(
+    async fn find_missing_in_table(
         &self,
         parent: &Table,
         key: &ForeignKeyDescriptor,
@@ -150,7 +157,7 @@ impl ConstraintEnforcer<'_> {
 
     /// Returns, for each of `keys`, whether `parent` has such a row. Reads the latest committed data and this
     /// transaction's own writes, and takes no locks.
-    pub(super) async fn present(
+    pub(super) async fn find_present_parents(
         &self,
         parent: &Table,
         key: &ForeignKeyDescriptor,
@@ -159,11 +166,11 @@ impl ConstraintEnforcer<'_> {
         ParentLookup::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
     }
 
-    fn key_share(&self, on_locked: OnLocked) -> RowLock {
+    fn key_share_lock(&self, on_locked: OnLocked) -> RowLock {
         self.state.locking.request(RowLockMode::KeyShare, on_locked)
     }
 
-    fn one_snapshot(&self) -> bool {
+    fn uses_txn_snapshot(&self) -> bool {
         self.state.locking.isolation.keeps_snapshot()
     }
 
@@ -171,7 +178,7 @@ impl ConstraintEnforcer<'_> {
     /// checks a request each. Handles only foreign keys that reference a primary key. Skips rows that other
     /// transactions have locked.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
-        if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
+        if self.uses_txn_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
         }
         let (txn, mut keys) = (self.reader.main(), Vec::new());
@@ -191,7 +198,7 @@ impl ConstraintEnforcer<'_> {
                 );
             }
         }
-        txn.lock_rows(&keys, &self.key_share(OnLocked::Skip)).await?;
+        txn.lock_rows(&keys, &self.key_share_lock(OnLocked::Skip)).await?;
         Ok(())
     }
 
@@ -199,7 +206,9 @@ impl ConstraintEnforcer<'_> {
     /// locally if this transaction has written the row, or if its share lock proves that the row exists.
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
         let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
-        txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))
+        txn.own(key)
+            .map(|value| value.is_none())
+            .or_else(|| (!self.uses_txn_snapshot() && is_shared()).then_some(false))
     }
 
     /// Like [`Self::lock_rows`], but skips the request for each key that `is_known_missing` can answer locally.
@@ -215,10 +224,10 @@ impl ConstraintEnforcer<'_> {
     /// Locks the parent rows with these primary keys, and returns for each key whether its row is missing. A row that
     /// another transaction has inserted but not committed counts as missing, and is not waited for.
     async fn lock_rows(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
-        let mut rows = txn.lock_rows(keys, &self.key_share(OnLocked::Skip)).await?;
+        let mut rows = txn.lock_rows(keys, &self.key_share_lock(OnLocked::Skip)).await?;
         let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
         if !busy.is_empty() {
-            let reading = if self.one_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
+            let reading = if self.uses_txn_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
             let requested_keys: Vec<Bytes> = busy.iter().map(|place| keys[*place].clone()).collect();
             let seen = reading.get_many(&requested_keys).await?;
             let (mut there, mut lock_keys) = (Vec::new(), Vec::new());
@@ -230,7 +239,7 @@ impl ConstraintEnforcer<'_> {
                 }
             }
             for (place, row) in
-                there.into_iter().zip(reading.lock_rows(&lock_keys, &self.key_share(OnLocked::Wait)).await?)
+                there.into_iter().zip(reading.lock_rows(&lock_keys, &self.key_share_lock(OnLocked::Wait)).await?)
             {
                 if row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
@@ -251,13 +260,13 @@ impl ConstraintEnforcer<'_> {
         if let Some(own_write) = txn.own(key) {
             return Ok(own_write.is_none());
         }
-        if !self.one_snapshot() || row.commit_ts <= txn.first_snapshot() {
+        if !self.uses_txn_snapshot() || row.commit_ts <= txn.first_snapshot() {
             return Ok(row.value.is_none());
         }
         match (txn.get(key).await?, &row.value) {
             (None, _) => Ok(true),
             (Some(_), Some(_)) => Ok(false),
-            (Some(_), None) => Err(changed()),
+            (Some(_), None) => Err(parent_changed_error()),
         }
     }
 
@@ -278,7 +287,7 @@ impl ConstraintEnforcer<'_> {
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
         for _ in 0..MAX_ROUNDS {
             let requested_keys: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
-            let found = if self.one_snapshot() && !is_index_newer {
+            let found = if self.uses_txn_snapshot() && !is_index_newer {
                 txn.get_many(&requested_keys).await?
             } else {
                 self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&requested_keys).await?
@@ -293,25 +302,27 @@ impl ConstraintEnforcer<'_> {
                     }
                 }
             }
-            let locked = txn.lock_rows(&rows, &self.key_share(OnLocked::Wait)).await?;
+            let locked = txn.lock_rows(&rows, &self.key_share_lock(OnLocked::Wait)).await?;
             if is_index_newer {
-                self.state.locking.check(txn, &locked)?;
+                self.state.locking.check_unchanged(txn, &locked)?;
             }
             for ((place, row_key), row) in there.into_iter().zip(&rows).zip(locked) {
                 let values = match &row.value {
-                    Some(value) => Some(at(&codec.decode(row_key, value)?, &key.referenced)),
+                    Some(value) => Some(project_columns(&codec.decode(row_key, value)?, &key.referenced)),
                     None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };
-                if values.is_none_or(|values| name_of(&values, &encodings) != name_of(parent_keys[place], &encodings)) {
+                if values.is_none_or(|values| {
+                    encode_lookup_key(&values, &encodings) != encode_lookup_key(parent_keys[place], &encodings)
+                }) {
                     open.push(place);
                 }
             }
             if open.is_empty() {
                 return Ok(missing);
             }
-            if self.one_snapshot() {
-                return Err(changed());
+            if self.uses_txn_snapshot() {
+                return Err(parent_changed_error());
             }
         }
         Err(restless())
@@ -319,6 +330,6 @@ impl ConstraintEnforcer<'_> {
 }
 
 /// Returns error 40001 for a referenced row that changed after the transaction's snapshot.
-pub(super) fn changed() -> SqlError {
+pub(super) fn parent_changed_error() -> SqlError {
     SqlError::serialization("Another transaction changed a referenced row since this one began.")
 }

@@ -10,33 +10,33 @@ impl Generator {
     }
 
     /// Generates a SET of the time zone, role or search path, if the program has the matching feature.
-    pub(super) fn setting(&self, in_block: bool) -> Option<Tree> {
+    pub(super) fn set_statement(&self, in_block: bool) -> Option<Tree> {
         let scope = if in_block && self.chance(40) { "LOCAL " } else { "" };
         choose!(self;
             1 => None,
-            9 if self.has(Feature::TimeZones) => Some(self.set_time_zone(scope)),
-            9 if self.has(Feature::Roles) => Some(sql!("SET {}ROLE {}", scope, self.pick(&["alice", "bob", "alice", "NONE"]))),
-            9 if self.has(Feature::Namesakes) =>
+            9 if self.has_feature(Feature::TimeZones) => Some(self.set_time_zone(scope)),
+            9 if self.has_feature(Feature::Roles) => Some(sql!("SET {}ROLE {}", scope, self.pick(&["alice", "bob", "alice", "NONE"]))),
+            9 if self.has_feature(Feature::Namesakes) =>
                 Some(sql!("SET {}search_path = {}", scope, self.pick(&["app, public", "app, public", "public, app", "public"]))),
         )
     }
 
     /// Generates statements that create a table, function or domain under a name that is already in use. Earlier
     /// definitions and statements may then resolve to the new object.
-    pub(super) fn namesake(&self) -> Vec<Tree> {
-        let name = self.table().name;
+    pub(super) fn shadowing_object(&self) -> Vec<Tree> {
+        let name = self.pick_table().name;
         let table = |schema: &str| {
             let copy = format!("{schema}.{name}");
             let prefix = if schema == "app" { "TABLE app." } else { "TEMP TABLE " };
             let mut statements = vec![sql!("CREATE {}{} (LIKE public.{} INCLUDING ALL)", prefix, &name, &name)];
             statements.push(self.initial_rows(&copy));
-            statements.extend(self.has(Feature::Roles).then(|| sql!("GRANT ALL ON {} TO alice, bob", &copy)));
+            statements.extend(self.has_feature(Feature::Roles).then(|| sql!("GRANT ALL ON {} TO alice, bob", &copy)));
             statements
         };
         let function = |signature: &str, result: &str| {
             sql!("CREATE FUNCTION {} IMMUTABLE {}", signature, self.function_body(result))
         };
-        let has_functions = self.has(Feature::PureFunctions);
+        let has_functions = self.has_feature(Feature::PureFunctions);
         choose!(self;
             6 => table("app"),
             1 => table("pg_temp"),
@@ -48,10 +48,10 @@ impl Generator {
             3 if has_functions =>
                 vec![function(self.pick(&["public.norm(varchar) RETURNS text", "app.norm(text) RETURNS text"]), "$1 || '!'")],
             2 if has_functions => vec![
-                sql!("ALTER FUNCTION public.weight(bigint) RENAME TO weight{}", self.fresh()),
+                sql!("ALTER FUNCTION public.weight(bigint) RENAME TO weight{}", self.next_serial()),
                 function("public.weight(bigint) RETURNS int", "$1::int * 5"),
             ],
-            1 if self.has(Feature::Domains) => vec![sql!("CREATE DOMAIN app.amount AS int CHECK (VALUE > 2)")],
+            1 if self.has_feature(Feature::Domains) => vec![sql!("CREATE DOMAIN app.amount AS int CHECK (VALUE > 2)")],
         )
     }
 
@@ -69,15 +69,15 @@ impl Generator {
     /// Generates one schema change. If it would make most later statements fail, statements that undo or repair it
     /// follow.
     pub(super) fn schema_change(&self) -> Vec<Tree> {
-        let table = self.table();
-        let (name, other) = (&table.name, format!("other{}", self.fresh()));
+        let table = self.pick_table();
+        let (name, other) = (&table.name, format!("other{}", self.next_serial()));
         choose!(self;
-            10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
+            10 => vec![sql!("ALTER TABLE {} {}", name, self.random_list(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
             1 => self.row_type_column(name, &other),
             1 => vec![sql!("REINDEX TABLE {}", name).with(Effect::Reindexes(table.table))],
             2 => vec![
-                sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Effect::Rewrites),
+                sql!("TRUNCATE {}{}", self.name_with_only(&table), self.maybe(60, || " CASCADE")).with(Effect::Rewrites),
                 self.initial_rows(name),
             ],
             2 => [("u", &other[..]), ("n", "u"), (&other[..], "n")]
@@ -94,19 +94,19 @@ impl Generator {
             ],
             1 => vec![sql!("ALTER TABLE {} DROP s{}", name, self.maybe(30, || " CASCADE")), sql!("ALTER TABLE {} ADD s text", name)],
             1 => vec![sql!("CREATE {} {} AS {}", self.pick(&["TABLE", "MATERIALIZED VIEW"]), &other, self.select("x.*".into(), 0))],
-            1 if self.has(Feature::PureFunctions) => vec![sql!("DROP FUNCTION norm(text){}", self.maybe(30, || " CASCADE"))],
+            1 if self.has_feature(Feature::PureFunctions) => vec![sql!("DROP FUNCTION norm(text){}", self.maybe(30, || " CASCADE"))],
             1 => self.auxiliary_object(name, &other),
-            2 if self.has(Feature::Domains) => vec![sql!("ALTER DOMAIN amount SET DEFAULT {}", self.constant("n"))],
-            3 if self.has(Feature::ForeignKeys) => {
+            2 if self.has_feature(Feature::Domains) => vec![sql!("ALTER DOMAIN amount SET DEFAULT {}", self.constant("n"))],
+            3 if self.has_feature(Feature::ForeignKeys) => {
                 let add = |key| sql!("ALTER TABLE {} ADD CONSTRAINT {}_ref {}", name, name, key);
                 let drop = sql!("ALTER TABLE {} DROP CONSTRAINT IF EXISTS {}_ref", name, name);
                 [drop].into_iter().chain(self.foreign_key(table.table).map(add)).collect()
             },
-            2 if self.has(Feature::Roles) => vec![self.create_policy(&table)],
-            3 if self.has(Feature::Roles) =>
-                vec![sql!("REVOKE {} ON {} FROM alice", self.pick(&["SELECT", "INSERT", "UPDATE", "DELETE"]), self.relation().name)],
-            9 if !self.partition_bounds.is_empty() => self.reattach(),
-            6 if self.has(Feature::Inheritance) && table.kind == RelationKind::Table =>
+            2 if self.has_feature(Feature::Roles) => vec![self.create_policy(&table)],
+            3 if self.has_feature(Feature::Roles) =>
+                vec![sql!("REVOKE {} ON {} FROM alice", self.pick(&["SELECT", "INSERT", "UPDATE", "DELETE"]), self.pick_relation().name)],
+            9 if !self.partition_bounds.is_empty() => self.reattach_partition(),
+            6 if self.has_feature(Feature::Inheritance) && table.kind == RelationKind::Table =>
                 vec![sql!("CREATE {}TABLE {} () INHERITS ({})", self.maybe(60, || "TEMP "), &other, name), self.initial_rows(&other)],
         )
     }
@@ -134,30 +134,30 @@ impl Generator {
     }
 
     fn alter_action(&self) -> Tree {
-        let column = self.pick(&self.columns()[3..]);
+        let column = self.pick(&self.writable_columns()[3..]);
         choose!(self;
-            3 => sql!("ADD c{} {} DEFAULT {}", self.fresh(), self.column_type(column), self.constant(column)),
+            3 => sql!("ADD c{} {} DEFAULT {}", self.next_serial(), self.column_type(column), self.constant(column)),
             3 => sql!("ALTER {} SET DEFAULT {}", column, self.constant(column)),
             1 => sql!("ALTER {} DROP DEFAULT", column),
             1 => sql!("ALTER {} {} NOT NULL", column, self.pick(&["SET", "DROP"])),
-            2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer(""))))
+            2 => sql!("ALTER n TYPE {}{}", self.pick(&["int", "smallint"]), self.maybe(60, || sql!(" USING {}", self.integer_expression(""))))
                 .with(Effect::Rewrites),
-            3 => sql!("ADD {}{}", self.check(), self.maybe(25, || " NOT VALID")),
+            3 => sql!("ADD {}{}", self.check_constraint(), self.maybe(25, || " NOT VALID")),
             1 => sql!("DROP CONSTRAINT IF EXISTS valid"),
             1 => sql!("ADD UNIQUE (id, n)"),
             1 => sql!("ADD EXCLUDE USING gist (numrange(id, id + 1.5) WITH &&) WHERE (n = {}) DEFERRABLE", self.constant("n")),
-            2 if self.has(Feature::Triggers) => sql!("{} TRIGGER USER", self.pick(&["DISABLE", "ENABLE"])),
-            2 if self.has(Feature::Roles) => sql!(self.pick(&["OWNER TO alice", "FORCE ROW LEVEL SECURITY"])),
+            2 if self.has_feature(Feature::Triggers) => sql!("{} TRIGGER USER", self.pick(&["DISABLE", "ENABLE"])),
+            2 if self.has_feature(Feature::Roles) => sql!(self.pick(&["OWNER TO alice", "FORCE ROW LEVEL SECURITY"])),
         )
     }
 
     /// Detaches a partition, changes it, and attaches it again.
-    fn reattach(&self) -> Vec<Tree> {
+    fn reattach_partition(&self) -> Vec<Tree> {
         let (parent, name, bound) = self.pick(&self.partition_bounds);
         let change = choose!(self;
-            1 => sql!("ALTER TABLE {} DROP CONSTRAINT IF EXISTS valid, ADD CONSTRAINT valid {}", &name, self.check()),
+            1 => sql!("ALTER TABLE {} DROP CONSTRAINT IF EXISTS valid, ADD CONSTRAINT valid {}", &name, self.check_constraint()),
             1 => sql!("INSERT INTO {} (id, ref, n) VALUES ({}, {}, 1)", &name, self.constant("id"), self.constant("ref")),
-            1 => self.write(),
+            1 => self.write_statement(),
         );
         let attach = sql!("ALTER TABLE {} ATTACH PARTITION {} {}", &parent, &name, bound);
         vec![

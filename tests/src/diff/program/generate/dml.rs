@@ -6,24 +6,24 @@ use crate::diff::program::step::{Action, Step};
 
 impl Generator {
     /// Generates a data-modifying statement that returns no rows.
-    pub(super) fn write(&self) -> Tree {
+    pub(super) fn write_statement(&self) -> Tree {
         choose!(self;
-            10 => self.modify(&self.relation(), None),
-            3 if self.has(Feature::Merge) => self.merge(),
-            3 if self.has(Feature::WritingWith) => self.writing_with(false),
+            10 => self.modify(&self.pick_relation(), None),
+            3 if self.has_feature(Feature::Merge) => self.merge(),
+            3 if self.has_feature(Feature::WritingWith) => self.data_modifying_cte(false),
         )
     }
 
     /// Generates a random query or data-modifying statement.
     pub(super) fn statement(&self) -> Tree {
         choose!(self;
-            9 => self.write(),
+            9 => self.write_statement(),
             3 => sql!(
-                "{}{}", self.modify(&self.relation(), None), sql!(" RETURNING {}", self.outputs()).or(""),
+                "{}{}", self.modify(&self.pick_relation(), None), sql!(" RETURNING {}", self.select_list()).or(""),
             ),
             5 => self.query(),
-            3 if self.has(Feature::Locking) => self.select(self.outputs(), 100),
-            1 if self.has(Feature::WritingWith) => self.writing_with(true),
+            3 if self.has_feature(Feature::Locking) => self.select(self.select_list(), 100),
+            1 if self.has_feature(Feature::WritingWith) => self.data_modifying_cte(true),
             4 if !self.routines.is_empty() => self.routine_call(),
         )
     }
@@ -33,10 +33,10 @@ impl Generator {
             4 => self.insert(target, input),
             5 => {
                 let (rows, row) = self.target_rows("FROM", input);
-                sql!("UPDATE {} x SET {}{}", self.scan(target), self.assignments(row), rows)
+                sql!("UPDATE {} x SET {}{}", self.name_with_only(target), self.assignments(row), rows)
                     .with(Effect::Writes(target.table))
             },
-            2 => sql!("DELETE FROM {} x{}", self.scan(target), self.target_rows("USING", input).0)
+            2 => sql!("DELETE FROM {} x{}", self.name_with_only(target), self.target_rows("USING", input).0)
                 .with(Effect::Writes(target.table)),
         )
     }
@@ -44,17 +44,17 @@ impl Generator {
     /// Generates the join and WHERE clauses of an UPDATE or DELETE; `keyword` is FROM or USING. Also returns the table
     /// alias (`x.` or `j.`) whose columns the SET list may read.
     fn target_rows(&self, keyword: &str, input: Option<&str>) -> (Tree, &'static str) {
-        let (other, column) = (self.relation(), self.pick(&["id", "id", "ref"]));
+        let (other, column) = (self.pick_relation(), self.pick(&["id", "id", "ref"]));
         let with = input.unwrap_or_default();
         choose!(self;
             10 => (sql!(" WHERE {}", self.condition("x.")), "x."),
             2 => (
-                sql!(" {} {} j WHERE j.id = x.{} AND {}", keyword, self.source(&other), column, self.condition("j.")).or(""),
-                if self.is_keyed(&other) { "j." } else { "x." },
+                sql!(" {} {} j WHERE j.id = x.{} AND {}", keyword, self.read_source(&other), column, self.condition("j.")).or(""),
+                if self.has_unique_id(&other) { "j." } else { "x." },
             ),
-            2 if self.has(Feature::Locking) => {
+            2 if self.has_feature(Feature::Locking) => {
                 let (limit, lock) = (sql!("{} LIMIT 1", self.total_order(&other)), self.locking_clause(&other).or(""));
-                let query = sql!("SELECT x.id FROM {} x{}{}{}", self.source(&other), self.filter(), limit, lock);
+                let query = sql!("SELECT x.id FROM {} x{}{}{}", self.read_source(&other), self.filter(), limit, lock);
                 (sql!(" WHERE x.id = {}", sql!("({})", query).or("1")), "x.")
             },
             20 if input.is_some() => (sql!(" WHERE x.{} IN (SELECT id FROM {})", column, with).or(""), "x."),
@@ -63,25 +63,25 @@ impl Generator {
     }
 
     fn some_columns(&self) -> Vec<&'static str> {
-        self.columns().into_iter().filter(|column| *column == "id" || self.chance(65)).collect()
+        self.writable_columns().into_iter().filter(|column| *column == "id" || self.chance(65)).collect()
     }
 
     fn insert(&self, target: &Relation, input: Option<&str>) -> Tree {
-        let is_upsert = self.chance(self.share(Feature::Upserts, 60));
+        let is_upsert = self.chance(self.percent_if_enabled(Feature::Upserts, 60));
         let columns = self.some_columns();
         let value = |column: &&str| match *column {
-            "id" if self.chance(if is_upsert { 55 } else { 8 }) => self.key(),
-            "u" if is_upsert && self.chance(20) => self.key(),
+            "id" if self.chance(if is_upsert { 55 } else { 8 }) => self.likely_key(),
+            "u" if is_upsert && self.chance(20) => self.likely_key(),
             _ => self.new_value(column),
         };
         let row = || sql!("({})", Tree::list(", ", columns.len(), columns.iter().map(value)));
-        let offset = if is_upsert { self.between(0, 2) } else { self.fresh() };
-        let other = self.relation();
+        let offset = if is_upsert { self.random_between(0, 2) } else { self.next_serial() };
+        let other = self.pick_relation();
         let rows = choose!(self;
-            7 => sql!("({}) VALUES {}", columns.join(", "), self.several(", ", 3, row)),
+            7 => sql!("({}) VALUES {}", columns.join(", "), self.random_list(", ", 3, row)),
             2 => sql!(
                 "(id, ref, n, s) SELECT x.id + {}, x.ref, {}, x.s FROM {} x{}{}",
-                offset, self.integer("x."), self.source(&other), self.filter(), self.total_order(&other),
+                offset, self.integer_expression("x."), self.read_source(&other), self.filter(), self.total_order(&other),
             ),
             1 => sql!("(id, n) SELECT i + {}, {} FROM generate_series(1, 3) i", offset, self.new_value("n")),
             14 if input.is_some() => sql!(
@@ -89,23 +89,23 @@ impl Generator {
             ).or("(id) VALUES (1)"),
         );
         let conflict = if is_upsert { self.on_conflict(target).or("") } else { sql!("") };
-        sql!("INSERT INTO {} AS x {}{}", self.name(target), rows, conflict).with(Effect::Writes(target.table))
+        sql!("INSERT INTO {} AS x {}{}", self.relation_name(target), rows, conflict).with(Effect::Writes(target.table))
     }
 
     fn on_conflict(&self, target: &Relation) -> Tree {
         choose!(self;
             2 => sql!(if target.has_deferrable_key { "" } else { " ON CONFLICT DO NOTHING" }),
-            1 if !target.keys.is_empty() => sql!(" ON CONFLICT ({}) DO NOTHING", self.pick(&target.keys)),
-            4 if !target.keys.is_empty() => sql!(
+            1 if !target.unique_columns.is_empty() => sql!(" ON CONFLICT ({}) DO NOTHING", self.pick(&target.unique_columns)),
+            4 if !target.unique_columns.is_empty() => sql!(
                 " ON CONFLICT ({}) DO UPDATE SET {}{}",
-                self.pick(&target.keys), self.assignments(self.pick(&["x.", "excluded."])),
+                self.pick(&target.unique_columns), self.assignments(self.pick(&["x.", "excluded."])),
                 self.maybe(25, || sql!(" WHERE {}", self.predicate("x."))),
             ),
         )
     }
 
     fn merge(&self) -> Tree {
-        let target = self.stored_relation();
+        let target = self.pick_stored_relation();
         let guard = |row| sql!(" AND {}", self.predicate(row));
         let arms = [
             sql!("WHEN MATCHED{} THEN {}", guard("x."), self.pick(&["DELETE", "DELETE", "DO NOTHING"])),
@@ -116,15 +116,20 @@ impl Generator {
                 self.new_value("n"),
             ),
         ];
-        let left_out = self.between(0, 4) as usize;
+        let left_out = self.random_between(0, 4) as usize;
         let arms = arms.into_iter().enumerate().filter(|(at, _)| *at != left_out).map(|(_, arm)| arm);
-        let outputs = sql!("x.id + {} AS {}", self.between(0, 3), self.columns().join(", x."));
-        let source = sql!("SELECT {} FROM {} x{}", outputs, self.source(&self.relation()), self.filter());
-        sql!("MERGE INTO {} x USING ({}) j ON x.id = j.id {}", self.scan(&target), source, Tree::list(" ", 1, arms))
-            .with(Effect::Writes(target.table))
+        let outputs = sql!("x.id + {} AS {}", self.random_between(0, 3), self.writable_columns().join(", x."));
+        let source = sql!("SELECT {} FROM {} x{}", outputs, self.read_source(&self.pick_relation()), self.filter());
+        sql!(
+            "MERGE INTO {} x USING ({}) j ON x.id = j.id {}",
+            self.name_with_only(&target),
+            source,
+            Tree::list(" ", 1, arms)
+        )
+        .with(Effect::Writes(target.table))
     }
 
-    fn writing_with(&self, returns_rows: bool) -> Tree {
+    fn data_modifying_cte(&self, returns_rows: bool) -> Tree {
         let (mut parts, mut input) = (Vec::new(), None);
         for name in &["w1", "w2"][..self.pick(&[1, 1, 1, 2])] {
             let target = self.pick(&self.relations);
@@ -133,8 +138,8 @@ impl Generator {
             input = Some(*name);
         }
         let main = match returns_rows {
-            true => sql!("SELECT w1.*, x.n FROM w1 LEFT JOIN {} x USING (id)", self.source(&self.relation())),
-            false => self.modify(&self.relation(), input),
+            true => sql!("SELECT w1.*, x.n FROM w1 LEFT JOIN {} x USING (id)", self.read_source(&self.pick_relation())),
+            false => self.modify(&self.pick_relation(), input),
         };
         sql!("{}{}", sql!("WITH {} ", Tree::list(", ", 1, parts)).or(""), main.or("SELECT 1"))
     }
@@ -143,9 +148,10 @@ impl Generator {
         let columns = self.some_columns();
         let field = |column: &&str| format!("\"{}\"", self.datum(column, self.chance(90)).replace('"', "\"\""));
         let lines =
-            Vec::from_iter((0..self.between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
+            Vec::from_iter((0..self.random_between(1, 3)).map(|_| Vec::from_iter(columns.iter().map(field)).join(",")));
         let filter = self.maybe(10, || sql!(" WHERE id % 2 = 0"));
-        let tree = sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.name(target), columns.join(", "), filter);
+        let tree =
+            sql!("COPY {} ({}) FROM STDIN (FORMAT csv){}", self.relation_name(target), columns.join(", "), filter);
         Step { session, action: Action::Copy(lines.join(";")), tree: tree.with(Effect::Writes(target.table)) }
     }
 }

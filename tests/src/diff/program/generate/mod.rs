@@ -16,7 +16,7 @@ macro_rules! sql {
 /// Evaluates one of the macro's arms. It is drawn at random, by weight, from the arms whose condition holds.
 macro_rules! choose {
     ($generator:expr; $($weight:literal $(if $condition:expr)? => $arm:expr),+ $(,)?) => {{
-        let index = $generator.weighted(&[$(($weight, [$($condition)?].iter().all(|holds: &bool| *holds))),+]);
+        let index = $generator.pick_weighted(&[$(($weight, [$($condition)?].iter().all(|holds: &bool| *holds))),+]);
         let mut arms = 0..;
         $(if arms.next() == Some(index) { $arm } else)+ { unreachable!("an arm is drawn") }
     }};
@@ -122,7 +122,7 @@ struct Relation {
     table: TableId,
     kind: RelationKind,
     /// The columns that have a unique constraint which is not deferrable.
-    keys: Vec<&'static str>,
+    unique_columns: Vec<&'static str>,
     /// Whether the relation has a deferrable unique constraint. If so, ON CONFLICT needs an explicit conflict target.
     has_deferrable_key: bool,
 }
@@ -139,7 +139,7 @@ struct Generator {
     /// Whether the statement under construction may use `$1`, an integer.
     has_parameter: Cell<bool>,
     /// The table that most statements use in the part of the program that is currently being generated.
-    focus: TableId,
+    focus_table: TableId,
     /// Whether the statements now being generated belong to interleaved transactions. They then prefer the same rows,
     /// so that they conflict.
     is_contended: bool,
@@ -166,18 +166,22 @@ pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
         partition_bounds: Vec::new(),
         routines: Vec::new(),
         has_parameter: Cell::new(false),
-        focus: 0,
+        focus_table: 0,
         is_contended: false,
         serial: Cell::new(5),
         steps: Vec::new(),
     };
-    generator.schema();
-    generator.workload(if columnar == "auto" && generator.has(Feature::Columnar) { "force" } else { columnar });
+    generator.create_schema_objects();
+    generator.add_workload(if columnar == "auto" && generator.has_feature(Feature::Columnar) {
+        "force"
+    } else {
+        columnar
+    });
     generator.steps
 }
 
 impl Generator {
-    fn has(&self, feature: Feature) -> bool {
+    fn has_feature(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }
 
@@ -185,15 +189,15 @@ impl Generator {
         self.random.borrow_mut().random_ratio(percent, 100)
     }
 
-    fn between(&self, low: u32, high: u32) -> u32 {
+    fn random_between(&self, low: u32, high: u32) -> u32 {
         self.random.borrow_mut().random_range(low..=high)
     }
 
     fn pick<T: Clone>(&self, items: &[T]) -> T {
-        items[self.between(1, items.len() as u32) as usize - 1].clone()
+        items[self.random_between(1, items.len() as u32) as usize - 1].clone()
     }
 
-    fn weighted(&self, arms: &[(usize, bool)]) -> usize {
+    fn pick_weighted(&self, arms: &[(usize, bool)]) -> usize {
         let possible = arms.iter().enumerate().filter(|(_, (_, holds))| *holds);
         self.pick(&Vec::from_iter(possible.flat_map(|(at, (weight, _))| std::iter::repeat_n(at, *weight))))
     }
@@ -204,17 +208,17 @@ impl Generator {
     }
 
     /// Returns the probability `percent` if this program uses `feature`, and 0 otherwise.
-    fn share(&self, feature: Feature, percent: u32) -> u32 {
-        if self.has(feature) { percent } else { 0 }
+    fn percent_if_enabled(&self, feature: Feature, percent: u32) -> u32 {
+        if self.has_feature(feature) { percent } else { 0 }
     }
 
     /// Generates a list of 1 to `most` items. Shrinking keeps at least one.
-    fn several(&self, separator: &'static str, most: u32, item: impl Fn() -> Tree) -> Tree {
-        Tree::list(separator, 1, (0..self.between(1, most)).map(|_| item()))
+    fn random_list(&self, separator: &'static str, most: u32, item: impl Fn() -> Tree) -> Tree {
+        Tree::list(separator, 1, (0..self.random_between(1, most)).map(|_| item()))
     }
 
     /// Returns a new unique number. It differs from all earlier results, and from the keys of all initial rows.
-    fn fresh(&self) -> u32 {
+    fn next_serial(&self) -> u32 {
         self.serial.replace(self.serial.get() + 1) + 1
     }
 
@@ -227,25 +231,25 @@ impl Generator {
 
     /// Picks a random relation whose kind passes `filter`, preferring the `focus` table. `filter` must accept ordinary
     /// and partitioned tables, so that there is always a match.
-    fn relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
+    fn pick_relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {
             let weight = if relation.kind == RelationKind::Partition { 1 } else { 4 };
             let preference = if self.is_contended { 9 } else { 4 };
-            (if relation.table == self.focus { preference * weight } else { weight }, filter(relation.kind))
+            (if relation.table == self.focus_table { preference * weight } else { weight }, filter(relation.kind))
         };
-        self.relations[self.weighted(&Vec::from_iter(self.relations.iter().map(weight)))].clone()
+        self.relations[self.pick_weighted(&Vec::from_iter(self.relations.iter().map(weight)))].clone()
     }
 
-    fn relation(&self) -> Relation {
-        self.relation_where(|_| true)
+    fn pick_relation(&self) -> Relation {
+        self.pick_relation_where(|_| true)
     }
 
-    fn stored_relation(&self) -> Relation {
-        self.relation_where(|kind| kind != RelationKind::View)
+    fn pick_stored_relation(&self) -> Relation {
+        self.pick_relation_where(|kind| kind != RelationKind::View)
     }
 
-    fn table(&self) -> Relation {
-        self.relation_where(|kind| matches!(kind, RelationKind::Table | RelationKind::PartitionedTable))
+    fn pick_table(&self) -> Relation {
+        self.pick_relation_where(|kind| matches!(kind, RelationKind::Table | RelationKind::PartitionedTable))
     }
 
     /// Appends a statement to the program, to be run by the first session (`a`).

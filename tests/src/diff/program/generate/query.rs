@@ -4,25 +4,26 @@ use super::{Effect, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
     /// A relation's name, sometimes qualified with its schema.
-    pub(super) fn name(&self, relation: &Relation) -> Tree {
-        let schema = self.maybe(self.share(Feature::Namesakes, 8), || "public.");
+    pub(super) fn relation_name(&self, relation: &Relation) -> Tree {
+        let schema = self.maybe(self.percent_if_enabled(Feature::Namesakes, 8), || "public.");
         let name = sql!("{}{}", schema, &relation.name).with(Effect::Uses(relation.name.clone()));
         if relation.kind == RelationKind::Partition { name.with(Effect::NamesPartition) } else { name }
     }
 
     /// A relation's name, sometimes with ONLY.
-    pub(super) fn scan(&self, relation: &Relation) -> Tree {
-        let percent = if relation.kind == RelationKind::Table { self.share(Feature::Inheritance, 30) } else { 0 };
-        sql!("{}{}", self.maybe(percent, || "ONLY "), self.name(relation))
+    pub(super) fn name_with_only(&self, relation: &Relation) -> Tree {
+        let percent =
+            if relation.kind == RelationKind::Table { self.percent_if_enabled(Feature::Inheritance, 30) } else { 0 };
+        sql!("{}{}", self.maybe(percent, || "ONLY "), self.relation_name(relation))
     }
 
-    pub(super) fn source(&self, relation: &Relation) -> Tree {
-        self.scan(relation).with(Effect::Reads(relation.table))
+    pub(super) fn read_source(&self, relation: &Relation) -> Tree {
+        self.name_with_only(relation).with(Effect::Reads(relation.table))
     }
 
     /// Returns whether `id` is unique in the relation.
-    pub(super) fn is_keyed(&self, relation: &Relation) -> bool {
-        relation.keys.contains(&"id") && !self.has(Feature::Inheritance)
+    pub(super) fn has_unique_id(&self, relation: &Relation) -> bool {
+        relation.unique_columns.contains(&"id") && !self.has_feature(Feature::Inheritance)
     }
 
     pub(super) fn filter(&self) -> Tree {
@@ -31,13 +32,16 @@ impl Generator {
 
     /// An ORDER BY without ties between different rows.
     pub(super) fn total_order(&self, relation: &Relation) -> Tree {
-        let rest =
-            if self.is_keyed(relation) { String::new() } else { format!(", x.{}", self.columns()[1..].join(", x.")) };
+        let rest = if self.has_unique_id(relation) {
+            String::new()
+        } else {
+            format!(", x.{}", self.writable_columns()[1..].join(", x."))
+        };
         sql!(" ORDER BY {}x.id{}{}", self.maybe(20, || "x.n, "), self.maybe(20, || " DESC"), rest)
     }
 
     pub(super) fn limit(&self, relation: &Relation) -> Tree {
-        sql!("{} LIMIT {}", self.total_order(relation), self.between(1, 2))
+        sql!("{} LIMIT {}", self.total_order(relation), self.random_between(1, 2))
     }
 
     pub(super) fn locking_clause(&self, relation: &Relation) -> Tree {
@@ -51,19 +55,19 @@ impl Generator {
     }
 
     /// A select list or RETURNING list.
-    pub(super) fn outputs(&self) -> Tree {
-        self.several(", ", 2, || {
+    pub(super) fn select_list(&self) -> Tree {
+        self.random_list(", ", 2, || {
             choose!(self;
                 6 => "x.*".into(),
                 4 => "x.id, x.n".into(),
-                2 => sql!("{} AS i", self.integer("x.")),
-                1 => sql!("{} AS t", self.text("x.")),
+                2 => sql!("{} AS i", self.integer_expression("x.")),
+                1 => sql!("{} AS t", self.text_expression("x.")),
                 1 => sql!("{} AS q", self.scalar_subquery("x.")),
                 1 => sql!("{} AS e", self.xml_subquery("x.")),
-                3 if self.has(Feature::TimeZones) => "x.at::text AS local".into(),
-                3 if self.has(Feature::Json) => self.json_subquery("x."),
-                1 if self.has(Feature::Domains) && self.has(Feature::PureFunctions) => "(make_pair(x.n)).b".into(),
-                4 if self.has(Feature::VolatileFunctions) => sql!("{} AS v", self.volatile_call("x.id".into())),
+                3 if self.has_feature(Feature::TimeZones) => "x.at::text AS local".into(),
+                3 if self.has_feature(Feature::Json) => self.json_subquery("x."),
+                1 if self.has_feature(Feature::Domains) && self.has_feature(Feature::PureFunctions) => "(make_pair(x.n)).b".into(),
+                4 if self.has_feature(Feature::VolatileFunctions) => sql!("{} AS v", self.volatile_call("x.id".into())),
             )
         })
     }
@@ -71,20 +75,20 @@ impl Generator {
     /// Generates a SELECT from one relation. `locking` is the probability, in percent, of a locking clause such as FOR
     /// UPDATE.
     pub(super) fn select(&self, outputs: Tree, locking: u32) -> Tree {
-        let relation = self.relation();
+        let relation = self.pick_relation();
         let (limit, lock) =
             (self.maybe(30, || self.limit(&relation)), self.maybe(locking, || self.locking_clause(&relation)));
-        sql!("SELECT {} FROM {} x{}{}{}", outputs, self.source(&relation), self.filter(), limit, lock)
+        sql!("SELECT {} FROM {} x{}{}{}", outputs, self.read_source(&relation), self.filter(), limit, lock)
     }
 
     pub(super) fn query(&self) -> Tree {
-        let relation = self.relation();
-        let (source, locking) = (self.source(&relation), self.share(Feature::Locking, 65));
+        let relation = self.pick_relation();
+        let (source, locking) = (self.read_source(&relation), self.percent_if_enabled(Feature::Locking, 65));
         choose!(self;
-            14 => self.select(self.outputs(), locking),
+            14 => self.select(self.select_list(), locking),
             3 => sql!(
                 "SELECT x.id, x.n, j.id, j.s FROM {} x {}JOIN {} j ON j.id = x.{}{}{}",
-                source, self.maybe(40, || "LEFT "), self.source(&self.relation()), self.pick(&["id", "ref", "u"]),
+                source, self.maybe(40, || "LEFT "), self.read_source(&self.pick_relation()), self.pick(&["id", "ref", "u"]),
                 self.filter(), self.maybe(locking, || self.locking_clause(&relation)),
             ),
             3 => sql!(
@@ -97,7 +101,7 @@ impl Generator {
                 self.select("x.id".into(), 0), self.pick(&["UNION", "EXCEPT", "INTERSECT ALL"]), self.select("x.ref".into(), 0),
             ),
             1 => self.invariant_query(source),
-            2 if self.has(Feature::VolatileFunctions) => sql!(
+            2 if self.has_feature(Feature::VolatileFunctions) => sql!(
                 "SELECT EXISTS (SELECT FROM {} x WHERE {} > 0)", source, sql!("note(1)").or("1"),
             ).with(Effect::FirstRowOnly),
         )

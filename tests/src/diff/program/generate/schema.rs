@@ -13,27 +13,31 @@ type ObjectGenerator = fn(&mut Generator);
 const COLLATE: &str = " COLLATE \"en-x-icu\"";
 
 impl Generator {
-    pub(super) fn schema(&mut self) {
-        if self.has(Feature::Namesakes) {
+    pub(super) fn create_schema_objects(&mut self) {
+        if self.has_feature(Feature::Namesakes) {
             self.emit("CREATE SCHEMA app");
         }
-        if self.has(Feature::TimeZones) {
+        if self.has_feature(Feature::TimeZones) {
             self.emit(self.set_time_zone(""));
         }
-        if self.has(Feature::Sequences) {
+        if self.has_feature(Feature::Sequences) {
             self.emit("CREATE SEQUENCE seq");
         }
-        self.pure_functions();
-        if self.has(Feature::Namesakes) && self.chance(70) {
+        self.add_immutable_functions();
+        if self.has_feature(Feature::Namesakes) && self.chance(70) {
             self.emit("SET search_path = app, public");
         }
-        if self.has(Feature::Triggers) || self.has(Feature::VolatileFunctions) || self.has(Feature::Routines) {
+        if self.has_feature(Feature::Triggers)
+            || self.has_feature(Feature::VolatileFunctions)
+            || self.has_feature(Feature::Routines)
+        {
             self.emit("CREATE TABLE public.log (source text, detail text)");
         }
-        let tables = if self.has(Feature::ForeignKeys) { self.pick(&[2, 2, TABLES_MAX]) } else { self.pick(&[1, 2]) };
+        let tables =
+            if self.has_feature(Feature::ForeignKeys) { self.pick(&[2, 2, TABLES_MAX]) } else { self.pick(&[1, 2]) };
         (0..tables).for_each(|table| self.create_table(table));
-        if self.has(Feature::VolatileFunctions) {
-            self.volatile_functions();
+        if self.has_feature(Feature::VolatileFunctions) {
+            self.add_volatile_functions();
         }
         let makers: [(Feature, ObjectGenerator); 6] = [
             (Feature::Indexes, |generator| generator.emit(generator.create_index())),
@@ -41,19 +45,19 @@ impl Generator {
             (Feature::Views, Generator::write_through_rule),
             (Feature::Triggers, Generator::create_trigger),
             (Feature::Routines, Generator::create_routine),
-            (Feature::Roles, Generator::secure_table),
+            (Feature::Roles, Generator::enable_row_security),
         ];
         for (feature, make) in makers {
-            for _ in 0..self.share(feature, self.pick(&[1, 2, 2, 3])) {
-                self.focus = self.pick(&self.relations).table;
+            for _ in 0..self.percent_if_enabled(feature, self.pick(&[1, 2, 2, 3])) {
+                self.focus_table = self.pick(&self.relations).table;
                 make(self);
             }
         }
-        if self.has(Feature::Roles) {
+        if self.has_feature(Feature::Roles) {
             self.emit("GRANT ALL ON ALL TABLES IN SCHEMA public TO alice, bob");
             self.emit(sql!(
                 "GRANT ALL ON SCHEMA public{} TO alice, bob",
-                self.maybe(self.share(Feature::Namesakes, 100), || ", app")
+                self.maybe(self.percent_if_enabled(Feature::Namesakes, 100), || ", app")
             ));
         }
     }
@@ -69,7 +73,7 @@ impl Generator {
     }
 
     fn column_definition(&self, column: &str) -> Tree {
-        let is_domain = column == "n" && self.chance(self.share(Feature::Domains, 70));
+        let is_domain = column == "n" && self.chance(self.percent_if_enabled(Feature::Domains, 70));
         let type_name = if is_domain { sql!("amount").or("int") } else { self.column_type(column).into() };
         let default = self
             .maybe(if ["id", "u"].contains(&column) { 0 } else { 40 }, || sql!(" DEFAULT {}", self.constant(column)));
@@ -80,14 +84,14 @@ impl Generator {
 
     /// Generates a CHECK constraint that the initial rows satisfy. A constraint that tests `current_user` always
     /// accepts the superuser, so that the final integrity check passes.
-    pub(super) fn check(&self) -> Tree {
+    pub(super) fn check_constraint(&self) -> Tree {
         let condition = choose!(self;
-            3 => sql!("n BETWEEN 0 AND {}", self.between(5, 12)),
-            2 => sql!("{} < {}", self.integer(""), self.between(9, 40)),
-            1 => sql!("lower({}) <> 'bad'", self.text("")),
-            4 if self.has(Feature::PureFunctions) => sql!("weight(n) BETWEEN 0 AND {}", self.between(6, 12)),
-            5 if self.has(Feature::TimeZones) => sql!("at >= '2024-01-01'"),
-            3 if self.has(Feature::Roles) => sql!("current_user = 'postgres' OR {}", self.predicate("")),
+            3 => sql!("n BETWEEN 0 AND {}", self.random_between(5, 12)),
+            2 => sql!("{} < {}", self.integer_expression(""), self.random_between(9, 40)),
+            1 => sql!("lower({}) <> 'bad'", self.text_expression("")),
+            4 if self.has_feature(Feature::PureFunctions) => sql!("weight(n) BETWEEN 0 AND {}", self.random_between(6, 12)),
+            5 if self.has_feature(Feature::TimeZones) => sql!("at >= '2024-01-01'"),
+            3 if self.has_feature(Feature::Roles) => sql!("current_user = 'postgres' OR {}", self.predicate("")),
         );
         sql!("CHECK ({})", condition)
     }
@@ -101,45 +105,47 @@ impl Generator {
         let last = if self.chance(15) { child } else { child.checked_sub(1)? };
         let is_parent =
             |relation: &&Relation| relation.table <= last && relation.name == format!("t{}", relation.table);
-        let parents = Vec::from_iter(self.relations.iter().filter(is_parent).filter(|parent| !parent.keys.is_empty()));
+        let parents =
+            Vec::from_iter(self.relations.iter().filter(is_parent).filter(|parent| !parent.unique_columns.is_empty()));
         let nearest = *parents.last()?;
         let parent = if self.chance(70) { nearest } else { self.pick(&parents) };
         let actions = ["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT"];
         let action = |event| self.maybe(75, || format!(" ON {event} {}", self.pick(&actions)));
-        let key = if self.chance(70) { parent.keys[0] } else { self.pick(&parent.keys) };
+        let key = if self.chance(70) { parent.unique_columns[0] } else { self.pick(&parent.unique_columns) };
         let clauses = sql!("{}{}{}", action("DELETE"), action("UPDATE"), self.maybe(15, || self.deferral()));
         Some(sql!("FOREIGN KEY (ref) REFERENCES {} ({}){}", &parent.name, key, clauses))
     }
 
     fn create_table(&mut self, table: TableId) {
-        let is_partitioned = self.chance(self.share(Feature::Partitions, 65));
+        let is_partitioned = self.chance(self.percent_if_enabled(Feature::Partitions, 65));
         let kind = if is_partitioned { RelationKind::PartitionedTable } else { RelationKind::Table };
         let mut relation =
-            Relation { name: format!("t{table}"), table, kind, keys: Vec::new(), has_deferrable_key: false };
-        let mut elements = Vec::from_iter(self.columns().into_iter().map(|column| self.column_definition(column)));
+            Relation { name: format!("t{table}"), table, kind, unique_columns: Vec::new(), has_deferrable_key: false };
+        let mut elements =
+            Vec::from_iter(self.writable_columns().into_iter().map(|column| self.column_definition(column)));
         if self.chance(12) {
-            elements.push(sql!("g int GENERATED ALWAYS AS ({}) STORED", self.integer("")));
+            elements.push(sql!("g int GENERATED ALWAYS AS ({}) STORED", self.integer_expression("")));
         }
-        let is_large = self.has(Feature::LargeTable) && table == 0;
+        let is_large = self.has_feature(Feature::LargeTable) && table == 0;
         elements.extend(is_large.then(|| sql!("pad text")));
         for (column, constraint, percent) in
             [("id", "PRIMARY KEY", 88), ("u", "UNIQUE", if is_partitioned { 0 } else { 45 })]
         {
             if self.chance(percent) {
                 let deferral = if self.chance(5) { self.deferral() } else { "" };
-                relation.keys.extend(deferral.is_empty().then_some(column));
+                relation.unique_columns.extend(deferral.is_empty().then_some(column));
                 relation.has_deferrable_key |= !deferral.is_empty();
                 elements.push(sql!("{} ({}){}", constraint, column, deferral));
             }
         }
         self.relations.push(relation.clone());
-        elements.extend(self.chance(45).then(|| sql!("CONSTRAINT valid {}", self.check())));
-        if self.has(Feature::ForeignKeys) {
+        elements.extend(self.chance(45).then(|| sql!("CONSTRAINT valid {}", self.check_constraint())));
+        if self.has_feature(Feature::ForeignKeys) {
             elements.extend(self.foreign_key(table).map(|key| sql!("CONSTRAINT {}_ref {}", &relation.name, key)));
         }
         let definition = sql!("CREATE TABLE public.{} ({})", &relation.name, Tree::list(", ", 1, elements));
         match is_partitioned {
-            true => self.partition(&relation, definition),
+            true => self.create_partitions(&relation, definition),
             false => self.emit(definition),
         }
         self.emit(self.initial_rows(&relation.name));
@@ -149,7 +155,7 @@ impl Generator {
             self.emit(sql!("INSERT INTO t0 (id, u, n, s, pad) {}", rows));
             self.emit("ANALYZE t0");
         }
-        if !is_partitioned && self.chance(self.share(Feature::Inheritance, 75)) {
+        if !is_partitioned && self.chance(self.percent_if_enabled(Feature::Inheritance, 75)) {
             let name = format!("{}_child", relation.name);
             self.emit(sql!(
                 "CREATE TABLE public.{} ({}) INHERITS ({})",
@@ -162,19 +168,19 @@ impl Generator {
                 name,
                 table,
                 kind: RelationKind::InheritanceChild,
-                keys: Vec::new(),
+                unique_columns: Vec::new(),
                 has_deferrable_key: false,
             });
         }
     }
 
-    fn partition(&mut self, parent: &Relation, definition: Tree) {
+    fn create_partitions(&mut self, parent: &Relation, definition: Tree) {
         let (key, bounds) = choose!(self;
             3 => ("RANGE (id)", ["FOR VALUES FROM (MINVALUE) TO (3)", "FOR VALUES FROM (3) TO (5000)"]),
             2 => ("LIST (id)", ["FOR VALUES IN (1, 2, 11)", "DEFAULT"]),
             1 => ("HASH (id)", ["FOR VALUES WITH (MODULUS 2, REMAINDER 0)", "FOR VALUES WITH (MODULUS 2, REMAINDER 1)"]),
-            9 if parent.keys.is_empty() => ("LIST (n)", ["FOR VALUES IN (0, 1, NULL)", "DEFAULT"]),
-            30 if parent.keys.is_empty() && self.has(Feature::TimeZones) =>
+            9 if parent.unique_columns.is_empty() => ("LIST (n)", ["FOR VALUES IN (0, 1, NULL)", "DEFAULT"]),
+            30 if parent.unique_columns.is_empty() && self.has_feature(Feature::TimeZones) =>
                 ("RANGE (at)", ["FOR VALUES FROM ('2024-01-01') TO ('2024-01-02')", "DEFAULT"]),
         );
         self.emit(sql!("{} PARTITION BY {}", definition, key));
@@ -187,13 +193,13 @@ impl Generator {
     }
 
     pub(super) fn initial_rows(&self, name: &str) -> Tree {
-        let columns = self.columns();
+        let columns = self.writable_columns();
         let row = |id: u32| {
             let value =
                 |column: &&str| if ["id", "u"].contains(column) { id.to_string() } else { self.literal(column, true) };
             sql!("({})", Vec::from_iter(columns.iter().map(value)).join(", "))
         };
-        let mut rows = Vec::from_iter((1..=self.between(3, 5)).map(row));
+        let mut rows = Vec::from_iter((1..=self.random_between(3, 5)).map(row));
         if self.chance(10) {
             rows.reverse();
         }
@@ -204,16 +210,16 @@ impl Generator {
         let key = || {
             choose!(self;
                 4 => sql!("{}{}", self.pick(&["n", "ref", "s", "u"]), self.maybe(20, || " DESC")),
-                2 => sql!("({})", self.integer("")),
-                1 => sql!("({}){}", self.text(""), self.maybe(30, || COLLATE)),
+                2 => sql!("({})", self.integer_expression("")),
+                1 => sql!("({}){}", self.text_expression(""), self.maybe(30, || COLLATE)),
             )
         };
         let (unique, keys) = choose!(self;
-            6 => (self.maybe(30, || "UNIQUE "), sql!("({})", self.several(", ", 2, key))),
-            2 if self.has(Feature::Json) => (sql!(""), sql!("USING gin (doc)")),
+            6 => (self.maybe(30, || "UNIQUE "), sql!("({})", self.random_list(", ", 2, key))),
+            2 if self.has_feature(Feature::Json) => (sql!(""), sql!("USING gin (doc)")),
         );
         let predicate = self.maybe(40, || sql!(" WHERE {}", self.predicate("")));
-        sql!("CREATE {}INDEX ON {} {}{}", unique, self.stored_relation().name, keys, predicate)
+        sql!("CREATE {}INDEX ON {} {}{}", unique, self.pick_stored_relation().name, keys, predicate)
     }
 
     /// Creates a view whose INSTEAD rule has a RETURNING list, and writes through it once. The view is then dropped,
@@ -222,7 +228,7 @@ impl Generator {
         if !self.chance(30) {
             return;
         }
-        let (base, name) = (self.table(), format!("r{}", self.fresh()));
+        let (base, name) = (self.pick_table(), format!("r{}", self.next_serial()));
         let (event, action, write) = match self.pick(&[0, 1]) {
             0 => {
                 ("UPDATE", format!("UPDATE {} x SET n = new.n", base.name), format!("UPDATE {name} x SET n = x.n + 1"))
@@ -243,20 +249,20 @@ impl Generator {
     }
 
     fn create_view(&mut self) {
-        let (base, name) = (self.relation(), format!("v{}", self.fresh()));
+        let (base, name) = (self.pick_relation(), format!("v{}", self.next_serial()));
         let options =
             self.maybe(25, || sql!(" WITH ({})", self.pick(&[sql!("security_barrier"), sql!("security_invoker")])));
         let condition = if self.chance(65) { self.predicate("x.").or("true") } else { self.condition("x.") };
         let check = self.maybe(25, || sql!(" WITH {} CHECK OPTION", self.pick(&["LOCAL", "CASCADED"])));
-        let query = sql!("SELECT x.* FROM {} x WHERE {}", self.scan(&base), condition);
+        let query = sql!("SELECT x.* FROM {} x WHERE {}", self.name_with_only(&base), condition);
         self.emit(
             sql!("CREATE VIEW public.{}{} AS {}{}", &name, options, query, check).with(Effect::Defines(name.clone())),
         );
         self.relations.push(Relation { name, kind: RelationKind::View, ..base });
     }
 
-    fn secure_table(&mut self) {
-        let table = self.table();
+    fn enable_row_security(&mut self) {
+        let table = self.pick_table();
         self.emit(sql!("ALTER TABLE {} ENABLE ROW LEVEL SECURITY", &table.name));
         self.emit(self.create_policy(&table));
     }
@@ -276,7 +282,7 @@ impl Generator {
             2 => sql!("FOR {} USING ({})", self.pick(&["SELECT", "UPDATE", "DELETE"]), condition()),
             1 => sql!("AS RESTRICTIVE TO bob USING ({})", condition()),
         );
-        sql!("CREATE POLICY policy{} ON {} {}", self.fresh(), &table.name, clauses)
+        sql!("CREATE POLICY policy{} ON {} {}", self.next_serial(), &table.name, clauses)
             .with(Effect::AttachesTo(table.table))
     }
 }

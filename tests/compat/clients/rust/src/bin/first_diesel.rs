@@ -47,7 +47,7 @@ macro_rules! step {
     };
 }
 
-fn refusal(result: QueryResult<usize>) -> (DatabaseErrorKind, String) {
+fn constraint_violation(result: QueryResult<usize>) -> (DatabaseErrorKind, String) {
     let Err(Error::DatabaseError(kind, about)) = result else { panic!("{result:?}") };
     (kind, about.constraint_name().unwrap_or_default().into())
 }

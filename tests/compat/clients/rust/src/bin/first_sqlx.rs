@@ -31,7 +31,7 @@ fn migrator(count: usize) -> Migrator {
     Migrator::with_migrations(all[..2 * count].to_vec())
 }
 
-async fn code(c: &mut PgConnection, sql: &'static str) -> String {
+async fn error_sqlstate(c: &mut PgConnection, sql: &'static str) -> String {
     query(sql).execute(c).await.unwrap_err().as_database_error().unwrap().code().unwrap().into()
 }
 
