@@ -53,7 +53,7 @@ pub fn flush() {
 
 /// Returns the root span of a session's next statement if that is sampled, and otherwise `Span::none()`.
 pub fn statement_span(session: &session::Session) -> Span {
-    let rate = session.trace_sample_rate();
+    let rate = session.log().trace_sample_rate();
     if rate == 0.0 || EXPORT.get().is_none() || rand::random::<f64>() >= rate {
         return Span::none();
     }

@@ -376,12 +376,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let elapsed = began.elapsed();
         self.counters.statement_seconds.observe(elapsed.as_secs_f64());
         let error = if let Err(MessageError::Statement(error)) = &done { Some(error) } else { None };
-        self.session.log_duration(portal, elapsed, error);
+        self.session.log().duration(portal, elapsed, error);
         if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {
             self.counters.conflicts.fetch_add(1, Ordering::Relaxed);
         }
         if !span.is_none() {
-            span.record("db.query.text", self.session.statement_text());
+            span.record("db.query.text", self.session.log().statement_text());
             span.record("db.response.status_code", error.map_or("00000", |error| error.sqlstate.0));
         }
         done

@@ -351,7 +351,8 @@ impl SqlListener {
             return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
         }
         let session = startup::welcome(sql_node, hello, wire, caller.permit.address)?;
-        session.log_connection(&caller.permit.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
+        let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
+        session.log().connection(&caller.permit.address.to_string(), transport);
         caller.permit.leave();
         let database = session.backend().database.id;
         let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);

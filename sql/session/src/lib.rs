@@ -19,10 +19,11 @@
 //! A [`Session`] has two kinds of callers. `server::pgwire` passes it the client's messages, and sends the [`Step`]s
 //! that it returns. A subscription's worker writes rows without SQL, and so takes the steps of a statement itself:
 //!
-//! 1. [`Session::begin_statement`] and [`Session::begin_block`].
-//! 2. [`Session::try_lock_tables`], [`Session::admit_write`], [`Session::reader`] and [`Session::make_readable`].
+//! 1. [`Session::begin_statement`] and [`TransactionAccess::begin_block`], on [`Session::transaction`].
+//! 2. [`TransactionAccess::try_lock_tables`], [`TransactionAccess::admit_write`], [`TransactionAccess::reader`] and
+//!    [`TransactionAccess::make_readable`].
 //! 3. Its writes, with [`SessionEvaluator`] for expressions and [`Session::with_runtime`] for triggers.
-//! 4. [`Session::run_deferred`], [`Session::commit_filling`] and [`Session::commit_at_origin`].
+//! 4. [`Session::run_deferred`], [`TransactionAccess::commit_filling`] and [`Session::commit_at_origin`].
 //!
 //! This crate does not frame messages (`server::pgwire`), route keys to regions or commit (`kv`). A feature that is missing
 //! answers SQLSTATE 0A000 with its name.
@@ -35,6 +36,6 @@ mod session;
 pub use field::Field;
 pub use session::{
     CommandOutput, CommandResponse, ConnectionSettings, CopyFormat, FunctionCall, HostScope, LocalSession, RowBatch,
-    RowShape, Session, SessionEvaluator, SessionHost, SqlNode, StatementDescription, Step, StreamMessage,
-    TransactionStatus, WalSender, asks_for_replication,
+    RowShape, Session, SessionEvaluator, SessionHost, SessionLog, SessionView, SettingsEditor, SqlNode,
+    StatementDescription, Step, StreamMessage, TransactionAccess, TransactionStatus, WalSender, asks_for_replication,
 };

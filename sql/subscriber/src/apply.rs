@@ -149,7 +149,8 @@ impl Applier {
         }
         locks.sort_by_key(|(id, _)| *id);
         locks.dedup();
-        if !session.guard().block_on(Box::pin(session.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
+        let (guard, mut access) = (session.guard(), session.transaction());
+        if !guard.block_on(Box::pin(access.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
         let mut batch = Batch::begin(session, &locks)?;

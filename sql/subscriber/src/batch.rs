@@ -150,10 +150,10 @@ impl<'a> Batch<'a> {
     /// Begins a batch for the tables in `locks`, which the session has locked.
     pub fn begin(session: &'a mut Session, locks: &[(u32, Mode)]) -> SqlResult<Self> {
         let guard = session.guard();
-        session.admit_write(LABEL, false)?;
-        let (mut reader, filling) = guard.block_on(Box::pin(session.reader()))??;
-        guard.block_on(Box::pin(session.make_readable(locks, &mut reader)))??;
-        let (constraints, settings) = (session.constraint_state(LABEL)?, session.timed_settings());
+        session.transaction().admit_write(LABEL, false)?;
+        let (mut reader, filling) = guard.block_on(Box::pin(session.transaction().reader()))??;
+        guard.block_on(Box::pin(session.transaction().make_readable(locks, &mut reader)))??;
+        let (constraints, settings) = (session.transaction().constraint_state(LABEL)?, session.view().timed_settings());
         let (events, tables, rows) = (EventQueue::new(&constraints.spill), BTreeMap::new(), HashMap::new());
         Ok(Batch { session, guard, reader, filling, constraints, settings, events, tables, rows, missing_rows: 0 })
     }
@@ -199,7 +199,7 @@ impl<'a> Batch<'a> {
                 .for_each(|(counter, rows)| self.reader.wrote(counter, table.destination.table(), rows));
         }
         let Batch { session, guard, filling, events, missing_rows, .. } = self;
-        gateway::thread::block_on(Box::pin(session.commit_filling(filling)))??;
+        gateway::thread::block_on(Box::pin(session.transaction().commit_filling(filling)))??;
         guard.block_on(Box::pin(session.run_deferred(LABEL, events)))??;
         Ok(missing_rows)
     }
@@ -216,7 +216,7 @@ impl<'a> Batch<'a> {
 
     fn datum(&self, mapping: &Mapping, input: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         match mapping.name_parser.as_ref().filter(|names| names.handles(column_type)) {
-            Some(names) => names.parse(input, column_type, &self.session.shared_session_snapshot()),
+            Some(names) => names.parse(input, column_type, &self.session.view().shared_session_snapshot()),
             None => text::parse(input, column_type, &self.settings),
         }
     }
@@ -460,7 +460,7 @@ impl<'a> Batch<'a> {
     fn flush(&mut self) -> Result<(), ApplyError> {
         self.verify()?;
         for txn in std::iter::once(self.reader.main()).chain(&self.filling) {
-            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.to_sql_error(error))?;
+            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.view().to_sql_error(error))?;
         }
         Ok(())
     }

@@ -145,7 +145,7 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &Assignment) -> SqlResult<Op
     let catalog = Arc::clone(gateway.leased_catalog()?);
     let mut session = Session::new(Arc::clone(node), catalog, &startup, *owner, database.clone())?;
     for (name, value) in SETTINGS {
-        session.apply_setting(name, Some(value), false)?;
+        session.settings_editor().apply_setting(name, Some(value), false)?;
     }
     let (cancel, (end, ended)) = (session.cancel_token(), oneshot::channel::<()>());
     let worker = Worker::new(session, Arc::clone(object));

@@ -66,7 +66,7 @@ impl Worker {
         interruptible(&self.cancel, publisher.end_copy(&slot)).await?;
         self.check_current()?;
         let copied = TableState::new(table.id, TablePhase::Copied, copy.lsn.0);
-        state::update_tables(&self.session.txn().await?, self.object.id, &[copied]).await?;
+        state::update_tables(&self.session.transaction().txn().await?, self.object.id, &[copied]).await?;
         self.session.copy_done().await?;
         while self.session.next().await?.is_some() {}
         self.session.take_notices();

@@ -102,11 +102,11 @@ impl Worker {
     /// Takes the origin from its `former` holder, and works until an error or the session's termination. Does nothing
     /// if another node gets the origin first.
     pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
-        let (client, holder) = (self.session.gateway().client().clone(), self.session.origin_holder());
+        let (client, holder) = (self.session.gateway().client().clone(), self.session.view().origin_holder());
         let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
             return;
         };
-        self.session.set_worker_origin(Some(origin.clone()));
+        self.session.transaction().set_worker_origin(Some(origin.clone()));
         tracing::info!(subscription = self.object.name, "the worker of a subscription has started");
         let result = self.replicate(&origin, Lsn(progress.remote_lsn)).boxed().await;
         self.session.abort();
@@ -118,7 +118,7 @@ impl Worker {
         if let Err(error) = reported.and(origin.release(&client, holder).await) {
             tracing::info!(subscription = self.object.name, %error, "the end of a worker was not recorded");
         }
-        self.session.set_worker_origin(None);
+        self.session.transaction().set_worker_origin(None);
         self.session.close().await;
     }
 
@@ -262,7 +262,7 @@ impl Worker {
     async fn apply_group(&mut self, group: &[RemoteTransaction]) -> Result<(), ApplyError> {
         let Some(last) = group.last() else { return Ok(()) };
         self.session.begin_statement(LABEL)?;
-        self.session.begin_block()?;
+        self.session.transaction().begin_block()?;
         let skip_lsn = Lsn(self.parameters.skip_lsn);
         if last.commit_lsn != skip_lsn {
             self.applier.apply(&mut self.session, group)?;
@@ -315,8 +315,8 @@ impl Worker {
 
     /// Stores new states of tables in a transaction of their own.
     pub async fn set_states(&mut self, states: &[TableState]) -> SqlResult<()> {
-        self.session.begin_block()?;
-        state::update_tables(&self.session.txn().await?, self.object.id, states).await?;
+        self.session.transaction().begin_block()?;
+        state::update_tables(&self.session.transaction().txn().await?, self.object.id, states).await?;
         self.commit(Lsn::default()).await?;
         self.tables.extend(states.iter().map(|state| (state.table, *state)));
         Ok(())

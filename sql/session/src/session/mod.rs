@@ -19,8 +19,21 @@
 //! | [`Transaction`] | idle, open or failed; savepoints, table locks and schema changes |
 //! | [`Portals`], [`PreparedStatements`] | portals, cursors and statements by name |
 //! | [`Settings`] | the values of settings, and the roles that the session acts as |
+//! | [`NameResolution`] | the catalog as seen with the search path, and whether there are temporary objects |
 //! | [`Outbox`] | notices and changed settings that are not sent yet |
 //! | [`CopyIn`] | a running COPY FROM |
+//!
+//! Work that needs several parts borrows them through one of these types, as a method or as a function's parameter.
+//! Take the first that suffices. `Session` itself keeps what handles a client's message, runs the executor or a user's
+//! function, or ends a transaction.
+//!
+//! | type | from | may |
+//! | --- | --- | --- |
+//! | [`SessionLog`] | [`Session::log`] | write to the server's log |
+//! | [`SessionView`] | [`Session::view`] | read the catalog, the settings and the time |
+//! | [`TransactionAccess`] | [`Session::transaction`] | also open the transaction, read, write and lock in it, and raise notices |
+//! | [`SettingsEditor`] | [`Session::settings_editor`] | also change settings and roles |
+//! | [`Preparer`] | [`Session::preparer`] | use the transaction, and plan statements |
 //!
 //! | folder | |
 //! | --- | --- |
@@ -29,7 +42,7 @@
 //! | `transaction` | BEGIN to COMMIT: snapshots, savepoints, table locks, deferred checks and retries |
 //! | `query` | queries and writes, by key plan or in the executor; EXPLAIN and CREATE TABLE AS |
 //! | `utility` | the way in for a statement (`dispatch`), and the statements that run without a plan |
-//! | `settings` | SET and SHOW, roles, and the search path |
+//! | `settings` | SET and SHOW, and roles |
 //! | `cursor` | DECLARE, FETCH and WHERE CURRENT OF |
 //! | `copy` | COPY, and bulk loads |
 //! | `host` | what the executor and running functions ask of the session |
@@ -41,37 +54,43 @@ mod cursor;
 mod functions;
 mod host;
 mod node;
+mod parts;
 mod protocol;
 mod query;
 mod settings;
 mod transaction;
 mod utility;
+mod view;
 mod walsender;
 
 use std::sync::Arc;
 
 use catalog::{
     Database, LeasedCatalog,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{Gateway, backend::Backend, cancel::CancelToken, config::Startup, thread};
 use kv::Instant;
 use proto::wire::SessionState;
+use table::counters::Counter;
 
 use self::{
     copy::CopyIn,
+    parts::Preparer,
     protocol::{
         batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
     },
     settings::Settings,
     transaction::{State, Transaction},
+    view::NameResolution,
 };
 use crate::field::Field;
 
 pub use self::{
     host::{HostScope, SessionHost, evaluator::SessionEvaluator},
     node::{SqlNode, local::LocalSession},
+    parts::{SessionLog, SessionView, SettingsEditor, TransactionAccess},
     protocol::{
         function_call::FunctionCall,
         step::{CopyFormat, RowBatch, RowShape, Step},
@@ -130,11 +149,7 @@ pub struct Session {
     copy_in: Option<Box<CopyIn>>,
     outbox: Outbox,
     deadline: Option<Instant>,
-    /// Whether the session has created temporary objects.
-    has_temporary: bool,
-    /// Counts the changes that affect name resolution: of the schema, the search path or the user.
-    schema_changes: u64,
-    catalog_views: settings::search_path::CatalogViews,
+    names: NameResolution,
 }
 
 impl Session {
@@ -154,7 +169,6 @@ impl Session {
             node,
             gateway,
             catalog,
-
             settings: Settings::default(),
             backend,
             transaction,
@@ -164,13 +178,11 @@ impl Session {
             copy_in: None,
             outbox: Outbox::default(),
             deadline: None,
-            has_temporary: false,
-            schema_changes: 0,
-            catalog_views: settings::search_path::CatalogViews::default(),
+            names: NameResolution::default(),
         };
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
-        session.begin_settings(startup).map_err(SqlError::fatal)?;
+        session.settings_editor().begin_settings(startup).map_err(SqlError::fatal)?;
         session.backend.set_application_name(session.settings.show("application_name")?);
         Ok(session)
     }
@@ -182,7 +194,7 @@ impl Session {
             ActiveWork::Portal(name, left) => {
                 self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None)
             }
-            ActiveWork::Batch(batch) => self.next_of_batch(batch).boxed().await.inspect_err(|_| self.end_implicit()),
+            ActiveWork::Batch(batch) => batch.next_step(self).boxed().await.inspect_err(|_| self.end_implicit()),
             ActiveWork::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.end_implicit();
@@ -293,8 +305,26 @@ impl Session {
             self.settings.typed.lock_timeout = None;
             self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
             self.drop_temporary().await;
-            self.log_disconnection();
+            self.log().disconnection();
         })
+    }
+
+    /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
+    /// session, for the client or for a function.
+    pub fn count_error(&self, error: &SqlError) {
+        if error.is_new_deadlock {
+            self.transaction.cumulative.counters.count_event(Counter::Deadlocks);
+        }
+    }
+
+    /// Counts a session that ends without its client's request: by the fatal `error`, or else by a lost connection.
+    pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
+        self.transaction.cumulative.counters.count_event(match error {
+            None => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::CONNECTION_FAILURE => Counter::AbandonedSessions,
+            Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
+            Some(_) => Counter::FatalSessions,
+        });
     }
 }
 

@@ -19,7 +19,7 @@ use pg::{
 use syntax::CopyStatement;
 use table::{expression::Expression, spill::RowStore};
 
-use crate::session::{Session, query::QueryOptions};
+use crate::session::{Session, SessionView, query::QueryOptions};
 
 /// The alias of the copied rows in the INSERT.
 const ALIAS: &str = "copied";
@@ -53,15 +53,15 @@ fn compile_preview(condition: &str, table: &Table, copied: &[usize]) -> Option<E
 
 impl CopyInsert {
     /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
-    pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
+    pub fn new(view: &SessionView<'_>, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let (columns, rows) =
-            (columns_of(table, &copy.what.columns)?, RowStore::new(&session.transaction.cumulative.spill));
+            (columns_of(table, &copy.what.columns)?, RowStore::new(&view.transaction.cumulative.spill));
         let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
         let preview = condition.as_deref().and_then(|condition| compile_preview(condition, table, &columns));
         let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
         let insert =
             CopyInsert { table, columns, condition, condition_at, rows, preview, accepted_rows, excluded_rows };
-        insert.analyze(session)?;
+        insert.analyze(view)?;
         insert.check_condition().map(|()| insert)
     }
 
@@ -102,9 +102,9 @@ impl CopyInsert {
 
     /// Runs the INSERT, and returns the number of rows that it has stored.
     pub fn run(self, session: &mut Session) -> SqlResult<u64> {
-        let mut query = self.analyze(session)?;
-        while !session.lock_query(&query)? {
-            query = self.analyze(session)?;
+        let mut query = self.analyze(&session.view())?;
+        while !session.transaction().lock_query(&query)? {
+            query = self.analyze(&session.view())?;
         }
         let received_rows = self.rows.len() as u64;
         let options =
@@ -116,7 +116,7 @@ impl CopyInsert {
             session.backend.set_copied_rows(writes.row_count, received_rows.saturating_sub(writes.input_rows));
             running.finish(session)
         });
-        session.return_sequence_values().and(count.map_err(SqlError::without_position))
+        session.transaction().return_sequence_values().and(count.map_err(SqlError::without_position))
     }
 
     /// Returns the SQL of a one-row subquery with these columns.
@@ -138,8 +138,8 @@ impl CopyInsert {
         }
     }
 
-    fn analyze(&self, session: &Session) -> SqlResult<Arc<CachedQuery>> {
-        let (table, catalog, session_snapshot) = (&self.table, session.snapshot(), session.session_snapshot());
+    fn analyze(&self, view: &SessionView<'_>) -> SqlResult<Arc<CachedQuery>> {
+        let (table, catalog, session_snapshot) = (&self.table, view.snapshot(), view.session_snapshot());
         let (schema, name, all) =
             (quoted(&table.schema), quoted(&table.name), Vec::from_iter(table.visible().map(|(at, _)| at)));
         let list = Vec::from_iter(self.columns.iter().map(|at| quoted(&table.columns[*at].name))).join(", ");

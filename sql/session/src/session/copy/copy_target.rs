@@ -11,7 +11,7 @@ use catalog::{
 use ddl::PendingDdl;
 use syntax::CopyStatement;
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// Describes a view as a table without a key, so that COPY can parse rows for it. Nothing is stored under its id.
 pub(crate) fn view_as_table(view: &Object, snapshot: &CatalogSnapshot) -> SqlResult<Table> {
@@ -25,38 +25,34 @@ pub(crate) fn view_as_table(view: &Object, snapshot: &CatalogSnapshot) -> SqlRes
     Ok(Arc::new(TableDescriptor { schema: view.schema.clone(), ..table }))
 }
 
-impl Session {
-    /// Returns the error of a COPY FROM into a view without a trigger (42809), or of a FREEZE that is not allowed
-    /// (0A000, 55000). Clients expect these errors after CopyInResponse.
-    pub(crate) fn copy_refusal(
-        &mut self,
-        table: &Table,
-        copy: &CopyStatement,
-        snapshot: &CatalogSnapshot,
-    ) -> SqlResult<Option<SqlError>> {
-        if snapshot.by_id(table.id).is_none() {
-            let insert = format!("INSERT INTO {}.{}", quoted(&table.schema), quoted(&table.name));
-            if !analyzer_catalog::of(&insert, snapshot)?.has_instead_of_insert(table.id) {
-                let error =
-                    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy to view \"{}\"", table.name));
-                return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));
-            }
+/// Returns the error of a COPY FROM into a view without a trigger (42809), or of a FREEZE that is not allowed
+/// (0A000, 55000). Clients expect these errors after CopyInResponse.
+pub(crate) fn copy_refusal(
+    access: &mut TransactionAccess<'_>,
+    table: &Table,
+    copy: &CopyStatement,
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Option<SqlError>> {
+    if snapshot.by_id(table.id).is_none() {
+        let insert = format!("INSERT INTO {}.{}", quoted(&table.schema), quoted(&table.name));
+        if !analyzer_catalog::of(&insert, snapshot)?.has_instead_of_insert(table.id) {
+            let error = SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy to view \"{}\"", table.name));
+            return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));
         }
-        if !copy.layout.freezes {
-            return Ok(None);
-        }
-        if table.family.partitioned_by.is_some() {
-            let message = "cannot perform COPY FREEZE on a partitioned table";
-            return Ok(Some(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
-        }
-        let open = self.open(false)?;
-        let is_new = |pending: &Option<Arc<PendingDdl>>| {
-            pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
-        };
-        let is_allowed =
-            is_new(&open.pending) && !open.savepoints.last().is_some_and(|last| is_new(&last.schema.pending));
-        let message =
-            "cannot perform COPY FREEZE because the table was not created or truncated in the current subtransaction";
-        Ok((!is_allowed).then(|| SqlError::new(SqlState("55000"), message)))
     }
+    if !copy.layout.freezes {
+        return Ok(None);
+    }
+    if table.family.partitioned_by.is_some() {
+        let message = "cannot perform COPY FREEZE on a partitioned table";
+        return Ok(Some(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
+    }
+    let open = access.open(false)?;
+    let is_new = |pending: &Option<Arc<PendingDdl>>| {
+        pending.as_ref().is_some_and(|pending| pending.unpublished.contains(&table.storage_id))
+    };
+    let is_allowed = is_new(&open.pending) && !open.savepoints.last().is_some_and(|last| is_new(&last.schema.pending));
+    let message =
+        "cannot perform COPY FREEZE because the table was not created or truncated in the current subtransaction";
+    Ok((!is_allowed).then(|| SqlError::new(SqlState("55000"), message)))
 }

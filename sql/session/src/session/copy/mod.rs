@@ -41,12 +41,11 @@ use table::{
 
 use self::{copy_insert::CopyInsert, copy_target::view_as_table};
 use super::{
-    ActiveWork, Session, Step,
+    ActiveWork, Session, Step, TransactionAccess,
     protocol::{
         portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
         step::{CopyFormat, RowBatch},
     },
-    transaction::State,
 };
 use crate::plan::PlanKind;
 
@@ -77,7 +76,7 @@ pub(super) struct CopyIn {
     input: Input,
     sink: Sink,
     /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
-    drawn: Vec<(usize, Sequence, Scalar)>,
+    sequence_columns: Vec<(usize, Sequence, Scalar)>,
     /// The rows that have been parsed but not stored yet.
     rows: Vec<Vec<Datum>>,
     /// The number of input bytes received since rows were last stored.
@@ -168,14 +167,14 @@ impl CopyIn {
     /// an error can be attributed to the input line that was just read.
     fn rows_at_once(&self) -> usize {
         match &self.sink {
-            Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
+            Sink::Bulk(_) if self.sequence_columns.is_empty() && !self.target.table.checks_new_rows() => 1,
             Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
             Sink::Undecided => staging::MIN_ROWS,
         }
     }
 
-    async fn parse_rows(&mut self, session: &mut Session) -> SqlResult<()> {
-        session.backend.cancel.check()?;
+    async fn parse_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+        access.backend.cancel.check()?;
         if let Sink::Refusal(error) = &self.sink {
             return Err(error.clone());
         }
@@ -187,23 +186,23 @@ impl CopyIn {
             }
             self.rows.push(row);
             if self.rows.len() >= self.rows_at_once() {
-                self.store_rows(session).await?;
+                self.store_rows(access).await?;
             }
         }
         match &self.sink {
-            Sink::Insert(insert) => session.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
-            _ => session.backend.progresses(read, 0),
+            Sink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
+            _ => access.backend.progresses(read, 0),
         }
         match self.unstored_bytes > BYTES_AT_ONCE {
-            true => self.store_rows(session).await,
+            true => self.store_rows(access).await,
             false => Ok(()),
         }
     }
 
     /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
-    async fn choose_sink(&mut self, session: &mut Session) -> SqlResult<()> {
+    async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
-        self.sink = match session.begin_load(&self.target.table, has_many).await? {
+        self.sink = match staging::begin_load(access, &self.target.table, has_many).await? {
             Some(writer) => {
                 self.target = writer.target().clone();
                 Sink::Bulk(Box::new(writer))
@@ -214,9 +213,9 @@ impl CopyIn {
     }
 
     /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
-    async fn store_rows(&mut self, session: &mut Session) -> SqlResult<()> {
+    async fn store_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         if matches!(self.sink, Sink::Undecided) {
-            self.choose_sink(session).await?;
+            self.choose_sink(access).await?;
         }
         let mut rows = std::mem::take(&mut self.rows);
         self.unstored_bytes = 0;
@@ -229,11 +228,11 @@ impl CopyIn {
         self.count += rows.len() as u64;
         if let Some(at) = self.target.table.row_id() {
             for row in &mut rows {
-                row[at] = Datum::Int8(session.gateway.row_ids().next().await?);
+                row[at] = Datum::Int8(access.gateway.row_ids().next().await?);
             }
         }
-        for (at, sequence, stored) in &self.drawn {
-            let values = session.backend.sequences.next(sequence, rows.len()).await?;
+        for (at, sequence, stored) in &self.sequence_columns {
+            let values = access.backend.sequences.next(sequence, rows.len()).await?;
             for (row, value) in rows.iter_mut().zip(values) {
                 row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
@@ -252,11 +251,11 @@ impl CopyIn {
                     })?;
                 }
             }
-            _ => session.copy_buffer(&self.target, &rows, self.single).await?,
+            _ => copy_buffer(access, &self.target, &rows, self.single).await?,
         }
-        session.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
+        access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let (state, (reader, _)) = (session.constraint_state("COPY FROM STDIN")?, session.reader().await?);
+            let (state, (reader, _)) = (access.constraint_state("COPY FROM STDIN")?, access.reader().await?);
             let integrity = ConstraintEnforcer { reader: &reader, state: &state };
             rows.iter().try_for_each(|row| {
                 integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
@@ -267,10 +266,10 @@ impl CopyIn {
 
     async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
         self.input.finish();
-        self.parse_rows(session).await?;
-        self.store_rows(session).await?;
+        self.parse_rows(&mut session.transaction()).await?;
+        self.store_rows(&mut session.transaction()).await?;
         match std::mem::replace(&mut self.sink, Sink::Buffer) {
-            Sink::Bulk(writer) => session.end_load(*writer).await?,
+            Sink::Bulk(writer) => staging::end_load(&mut session.transaction(), *writer).await?,
             Sink::Insert(insert) => {
                 gateway::thread::enter().await?;
                 self.count = insert.run(session)?;
@@ -280,7 +279,8 @@ impl CopyIn {
         if self.checks.is_empty() {
             return Ok(());
         }
-        let (state, (reader, _)) = (session.constraint_state("COPY FROM STDIN")?, session.reader().await?);
+        let (state, (reader, _)) =
+            (session.transaction().constraint_state("COPY FROM STDIN")?, session.transaction().reader().await?);
         session
             .guard()
             .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut self.checks, &self.settings))
@@ -324,7 +324,7 @@ impl Session {
         if matches!(command, Command::Utility(_)) {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
-        let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
+        let prepared = self.preparer().prepare_command(text, command, Vec::new()).map_err(placed)?;
         // Mark the query as simple-protocol, so that replanning is allowed to change its result columns.
         let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
@@ -348,87 +348,38 @@ impl Session {
         Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
     }
 
-    /// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
-    /// resolve the tables again.
-    async fn try_lock_copy_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
-        let snapshot = self.snapshot();
-        let planned = match &self.transaction.state {
-            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
-            _ => snapshot.version,
-        };
-        let (catalog, fence, past) = (&self.catalog, &self.transaction.fence, self.transaction.is_past());
-        let entered = fence.enter(tables, past, planned, || catalog.current_version());
-        fence.check()?;
-        match entered {
-            FenceOutcome::Yes => Ok(true),
-            FenceOutcome::Blocked(table, mode) => {
-                self.snapshot_before_wait().await?;
-                let lock_request = self.settings.lock_request("COPY");
-                self.wait_for_table(table, mode, &lock_request).await.map(|_| false)
-            }
-            FenceOutcome::Stale => {
-                self.rebase();
-                Ok(false)
-            }
-        }
-    }
-
-    /// Resolves and locks the table of COPY FROM. Returns it with the catalog that it was resolved in.
-    async fn resolve_and_lock_target(
-        &mut self,
-        named: &(Option<String>, String),
-        columns: &[String],
-    ) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
-        loop {
-            let snapshot = self.snapshot();
-            let table = match (copied_table(&snapshot, named, true), snapshot.view(named.0.as_deref(), &named.1)) {
-                // The INSERT that stores the rows checks the privileges on a view, and locks it.
-                (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
-                (table, _) => table?.clone(),
-            };
-            snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
-            table.check_collator_versions()?;
-            if snapshot.policies_for(&table, snapshot.user())?.is_some() {
-                let message = "COPY FROM not supported with row-level security";
-                return Err(
-                    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
-                );
-            }
-            if self.try_lock_copy_tables(&snapshot.reached_by_insert(table.id)).await? {
-                return Ok((table, snapshot));
-            }
-        }
-    }
-
     async fn copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<Source> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
         self.catalog.held().await?;
-        let (table, snapshot) = self.resolve_and_lock_target(named, &copy.what.columns).await?;
-        self.txn().await?;
-        self.admit_write("COPY FROM", table.is_temporary())?;
+        let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
+        self.transaction().txn().await?;
+        self.transaction().admit_write("COPY FROM", table.is_temporary())?;
         let now_us = self.open(false)?.now_us;
-        let (target, settings) = (Target::new(Arc::clone(&table)), self.timed_settings());
+        let (target, settings) = (Target::new(Arc::clone(&table)), self.view().timed_settings());
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
         let inserts = stores_no_rows || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
-        let refusal = self.copy_refusal(&table, copy, &snapshot)?;
+        let refusal = copy_target::copy_refusal(&mut self.transaction(), &table, copy, &snapshot)?;
         let (mut input, sink) = match inserts {
             _ if let Some(error) = &refusal => {
                 (Input::of_values(&table, copy, &settings)?, Sink::Refusal(error.clone()))
             }
             true => (
                 Input::of_values(&table, copy, &settings)?,
-                Sink::Insert(Box::new(CopyInsert::new(self, &table, copy)?)),
+                Sink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?)),
             ),
-            false => (Input::new(target.clone(), copy, &settings, now_us)?, self.initial_sink(&target, single).await?),
+            false => (
+                Input::new(target.clone(), copy, &settings, now_us)?,
+                initial_sink(&mut self.transaction(), &target, single).await?,
+            ),
         };
-        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.session_snapshot()));
+        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.view().session_snapshot()));
         let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
             snapshot.check_sequence(sequence, SequenceUse::Next(&[table.id]))?;
             Ok((*at, Sequence::clone(sequence), stored.clone()))
         };
-        let drawn = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
+        let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
         let space = &self.transaction.cumulative.spill;
         let checks =
             if matches!(sink, Sink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
@@ -436,7 +387,7 @@ impl Session {
             target,
             input,
             sink,
-            drawn,
+            sequence_columns,
             rows: Vec::new(),
             unstored_bytes: 0,
             is_announced: false,
@@ -449,16 +400,6 @@ impl Session {
         Ok(Source::CopyIn)
     }
 
-    /// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
-    /// If that depends on the number of rows, the choice is postponed.
-    async fn initial_sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
-        Ok(match self.begin_load(&target.table, false).await? {
-            Some(writer) => Sink::Bulk(Box::new(writer)),
-            None if single && staging::can_bulk_load(&target.table, self.settings.actor().replica) => Sink::Undecided,
-            None => Sink::Buffer,
-        })
-    }
-
     /// Handles CopyData from the client, after [`Step::CopyIn`]. An error ends the COPY; the caller must skip further
     /// data.
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
@@ -467,7 +408,7 @@ impl Session {
             copy.unstored_bytes += data.len();
             self.backend.progresses(0, data.len());
             copy.input.feed(data);
-            let fed = copy.parse_rows(self).await;
+            let fed = copy.parse_rows(&mut self.transaction()).await;
             self.end_copy_step(copy, fed)
         })
     }
@@ -497,17 +438,6 @@ impl Session {
         }
     }
 
-    async fn copy_buffer(&mut self, target: &Target, rows: &[Vec<Datum>], single: bool) -> SqlResult<()> {
-        tracing::trace!(write_path = "copy");
-        let txn = self.txn().await?;
-        let locking = self.row_locking("COPY FROM STDIN")?;
-        // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
-        // detects conflicts.
-        let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
-        let options = WriteOptions { conflict_check, settings: &self.timed_settings(), plant: self.gateway.plant() };
-        self.guard().run(target.insert(&txn, rows, options)).await
-    }
-
     /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
@@ -531,6 +461,78 @@ impl Session {
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
         self.end_copy_step(copy, Err(error))
     }
+}
+
+/// Tries to take the table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must then
+/// resolve the tables again.
+async fn try_lock_copy_tables(access: &mut TransactionAccess<'_>, tables: &[(u32, Mode)]) -> SqlResult<bool> {
+    let snapshot = access.snapshot();
+    match access.transaction.enter_fence(tables, &snapshot, access.transaction.is_past(), access.catalog)? {
+        FenceOutcome::Yes => Ok(true),
+        FenceOutcome::Blocked(table, mode) => {
+            access.snapshot_before_wait().await?;
+            let lock_request = access.settings.lock_request("COPY");
+            access.wait_for_table(table, mode, &lock_request).await.map(|_| false)
+        }
+        FenceOutcome::Stale => {
+            access.rebase();
+            Ok(false)
+        }
+    }
+}
+
+/// Resolves and locks the table of COPY FROM. Returns it with the catalog that it was resolved in.
+async fn resolve_and_lock_target(
+    access: &mut TransactionAccess<'_>,
+    named: &(Option<String>, String),
+    columns: &[String],
+) -> SqlResult<(Table, Arc<CatalogSnapshot>)> {
+    loop {
+        let snapshot = access.snapshot();
+        let table = match (copied_table(&snapshot, named, true), snapshot.view(named.0.as_deref(), &named.1)) {
+            // The INSERT that stores the rows checks the privileges on a view, and locks it.
+            (Err(_), Some(view)) => return Ok((view_as_table(view, &snapshot)?, Arc::clone(&snapshot))),
+            (table, _) => table?.clone(),
+        };
+        snapshot.check_columns(&table, &columns_of(&table, columns)?, acl::INSERT)?;
+        table.check_collator_versions()?;
+        if snapshot.policies_for(&table, snapshot.user())?.is_some() {
+            let message = "COPY FROM not supported with row-level security";
+            return Err(
+                SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use INSERT statements instead.")
+            );
+        }
+        if try_lock_copy_tables(access, &snapshot.reached_by_insert(table.id)).await? {
+            return Ok((table, snapshot));
+        }
+    }
+}
+
+/// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
+/// If that depends on the number of rows, the choice is postponed.
+async fn initial_sink(access: &mut TransactionAccess<'_>, target: &Target, single: bool) -> SqlResult<Sink> {
+    Ok(match staging::begin_load(access, &target.table, false).await? {
+        Some(writer) => Sink::Bulk(Box::new(writer)),
+        None if single && staging::can_bulk_load(&target.table, access.settings.actor().replica) => Sink::Undecided,
+        None => Sink::Buffer,
+    })
+}
+
+async fn copy_buffer(
+    access: &mut TransactionAccess<'_>,
+    target: &Target,
+    rows: &[Vec<Datum>],
+    single: bool,
+) -> SqlResult<()> {
+    tracing::trace!(write_path = "copy");
+    let txn = access.txn().await?;
+    let locking = access.row_locking("COPY FROM STDIN")?;
+    // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
+    // detects conflicts.
+    let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
+    let options =
+        WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };
+    access.guard().run(target.insert(&txn, rows, options)).await
 }
 
 fn no_copy() -> SqlError {

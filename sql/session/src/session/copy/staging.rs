@@ -26,7 +26,7 @@ use kv::ScanOptions;
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::ChangeRecorder};
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(crate) const MIN_ROWS: usize = 10_000;
@@ -57,95 +57,97 @@ pub(crate) fn can_bulk_load(table: &Table, is_replica: bool) -> bool {
         && table.stored_indexes().all(|(_, public)| public)
 }
 
-impl Session {
-    /// Begins a bulk load into `table`, or returns `None` if that is not possible.
-    ///
-    /// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
-    /// `may_stage`, which callers set for an autocommit statement with many rows.
-    pub(crate) async fn begin_load(&mut self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
-        let (storage, gateway) = (table.storage_id, Arc::clone(&self.gateway));
-        let txn = self.txn().await?;
-        let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), self.transaction.cumulative.spill.clone());
-        let writer = |table: &Table| {
-            BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
-        };
-        if let Some(pending) =
-            self.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage))
-        {
-            Arc::make_mut(pending).fill(storage);
-            gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
-            return Ok(Some(writer(table)));
-        }
-        let staged = if may_stage && can_bulk_load(table, self.settings.actor().replica) {
-            stage(&self.gateway, table).await?
-        } else {
-            None
-        };
-        let open = self.open(false)?;
-        open.staged = staged;
-        Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
+/// Begins a bulk load into `table`, or returns `None` if that is not possible.
+///
+/// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
+/// `may_stage`, which callers set for an autocommit statement with many rows.
+pub(crate) async fn begin_load(
+    access: &mut TransactionAccess<'_>,
+    table: &Table,
+    may_stage: bool,
+) -> SqlResult<Option<BulkWriter>> {
+    let (storage, gateway) = (table.storage_id, Arc::clone(access.gateway));
+    let txn = access.txn().await?;
+    let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), access.transaction.cumulative.spill.clone());
+    let writer = |table: &Table| {
+        BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
+    };
+    if let Some(pending) = access.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage))
+    {
+        Arc::make_mut(pending).fill(storage);
+        gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
+        return Ok(Some(writer(table)));
     }
+    let staged = if may_stage && can_bulk_load(table, access.settings.actor().replica) {
+        stage(access.gateway, table).await?
+    } else {
+        None
+    };
+    let open = access.open(false)?;
+    open.staged = staged;
+    Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
+}
 
-    /// Finishes a load, and makes its rows part of the open transaction.
-    pub(crate) async fn end_load(&mut self, mut writer: BulkWriter) -> SqlResult<()> {
-        writer.finish().await?;
-        match self.open(false)?.staged.take() {
-            Some(staged) => self.adopt_staged_table(staged).await,
-            None => Ok(()),
-        }
+/// Finishes a load, and makes its rows part of the open transaction.
+pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, mut writer: BulkWriter) -> SqlResult<()> {
+    writer.finish().await?;
+    match access.open(false)?.staged.take() {
+        Some(staged) => adopt_staged_table(access, staged).await,
+        None => Ok(()),
     }
+}
 
-    /// Makes the bulk-loaded rows part of the open transaction.
-    async fn adopt_staged_table(&mut self, mut staged: StagedTable) -> SqlResult<()> {
-        let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
-        // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
-        if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
-            let catalog = self.catalog.of(self.backend.database.id);
-            let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
-            if is_unchanged && is_blank(&gateway, &table).await? {
-                let mut pending = PendingDdl::new(&catalog);
-                pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
-                pending.fill(staged.successor.storage_id);
-                let txn = self.locking_txn().await?;
-                if let Some(recorder) = ChangeRecorder::of(&txn) {
-                    // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
-                    let tables = vec![Arc::clone(&staged.successor)];
-                    recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
-                }
-                self.open(false)?.pending = Some(Arc::new(pending));
-                self.schema_changes += 1;
-                staged.is_taken = true;
-                return Ok(());
+/// Makes the bulk-loaded rows part of the open transaction.
+async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable) -> SqlResult<()> {
+    let (gateway, table) = (Arc::clone(access.gateway), Arc::clone(&staged.table));
+    // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
+    if is_blank(&gateway, &table).await? && lock_at_once(access, &table).await? {
+        let catalog = access.catalog.of(access.backend.database.id);
+        let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
+        if is_unchanged && is_blank(&gateway, &table).await? {
+            let mut pending = PendingDdl::new(&catalog);
+            pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
+            pending.fill(staged.successor.storage_id);
+            let txn = access.locking_txn().await?;
+            if let Some(recorder) = ChangeRecorder::of(&txn) {
+                // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
+                let tables = vec![Arc::clone(&staged.successor)];
+                recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
             }
+            access.open(false)?.pending = Some(Arc::new(pending));
+            access.names.schema_changes += 1;
+            staged.is_taken = true;
+            return Ok(());
         }
-        let txn = self.txn().await?;
-        let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
-        let settings = &self.timed_settings();
-        self.guard()
-            .run(async {
-                let reader = gateway.client().begin().await?;
-                let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
-                while let Some(page) = scan.next_page().await? {
-                    let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value));
-                    let rows = rows.collect::<SqlResult<Vec<_>>>()?;
-                    to.insert(
-                        &txn,
-                        &rows,
-                        WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: gateway.plant() },
-                    )
-                    .await?;
-                }
-                Ok(())
-            })
-            .await
     }
+    let txn = access.txn().await?;
+    let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
+    let settings = &access.view().timed_settings();
+    access
+        .guard()
+        .run(async {
+            let reader = gateway.client().begin().await?;
+            let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
+            while let Some(page) = scan.next_page().await? {
+                let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value));
+                let rows = rows.collect::<SqlResult<Vec<_>>>()?;
+                to.insert(
+                    &txn,
+                    &rows,
+                    WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: gateway.plant() },
+                )
+                .await?;
+            }
+            Ok(())
+        })
+        .await
+}
 
-    async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
-        let lock_request = TableLockRequest { wait: false, ..self.settings.lock_request("the end of a bulk load") };
-        match self.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
-            Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
-            locked => locked.map(|()| true),
-        }
+async fn lock_at_once(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
+    let lock_request = TableLockRequest { wait: false, ..access.settings.lock_request("the end of a bulk load") };
+    match access.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
+        Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
+        locked => locked.map(|()| true),
     }
 }
 

@@ -142,7 +142,7 @@ impl SessionHost<'_> {
         };
         let (name, catalog) = (name.as_str(), self.function_catalog());
         let mut session = self.session.borrow_mut();
-        let locking = session.row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
+        let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor(name))?;
         if portal.hold == HoldState::Held {
             return Err(invalid_state(name, "is held from a previous transaction"));

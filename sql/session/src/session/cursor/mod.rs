@@ -16,7 +16,7 @@ use catalog::{
 };
 use executor::forward_only;
 use gateway::thread;
-use pg::{CursorMotion, Fetch, control::ControlStatement};
+use pg::{CursorMotion, Fetch};
 use syntax::{Command, DeclareStatement};
 
 use super::{
@@ -26,10 +26,8 @@ use super::{
         portal::{CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     },
     query::{RunningQuery, query_portal::QueryRows},
-    utility::control::show_fields,
 };
 use crate::{
-    field::Field,
     plan::{QueryStatement, StatementPlan},
     session::host::tables::PreparedSource,
 };
@@ -61,7 +59,7 @@ impl Session {
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
         let command =
             if matches!(declare.query, Command::Sql(_)) { Command::Rows(None) } else { declare.query.clone() };
-        let prepared = self.prepare_command(cursor.query.clone(), command, types)?;
+        let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
         let named = Some(PreparedSource::new(&shown, true, &self.gateway));
@@ -116,18 +114,6 @@ impl Session {
         };
         self.portals.insert(name, portal);
         Ok(())
-    }
-
-    /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
-    pub(super) fn result_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
-        match command {
-            Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
-            Command::Execute(execute) => self.statements.get(&execute.name)?.plan.fields.clone(),
-            Command::Control(statement) if let ControlStatement::Show(name) = &**statement => {
-                Some(show_fields(name, &self.settings))
-            }
-            _ => None,
-        }
     }
 
     /// Runs `work` on the named portal, and first starts the portal if it has only been bound. After an error the

@@ -20,7 +20,7 @@ use table::{
 };
 
 use crate::session::{
-    Session,
+    SessionView, TransactionAccess,
     settings::{FETCH_CONSISTENCY, SEARCH_PATH, Settings, TrackFunctions},
 };
 
@@ -320,46 +320,23 @@ impl StatisticsFunctions<'_> {
     }
 }
 
-impl Session {
-    /// Counts a deadlock in `pg_stat_database`, if `error` reports one. Call it once for each error that leaves the
-    /// session, for the client or for a function.
-    pub fn count_error(&self, error: &SqlError) {
-        if error.is_new_deadlock {
-            self.transaction.cumulative.counters.count_event(Counter::Deadlocks);
-        }
-    }
-
-    /// Counts a session that ends without its client's request: by the fatal `error`, or else by a lost connection.
-    pub fn count_abnormal_end(&self, error: Option<&SqlError>) {
-        self.transaction.cumulative.counters.count_event(match error {
-            None => Counter::AbandonedSessions,
-            Some(error) if error.sqlstate == SqlState::CONNECTION_FAILURE => Counter::AbandonedSessions,
-            Some(error) if error.sqlstate == SqlState::ADMIN_SHUTDOWN => Counter::KilledSessions,
-            Some(_) => Counter::FatalSessions,
-        });
-    }
-
-    /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
-    pub(crate) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
-        let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-        let by = (self.snapshot().user(), oids::database(self.backend.database.id));
-        let search_path = self.settings.show(SEARCH_PATH).unwrap_or_default();
-        self.gateway.statements().record(
-            by,
-            (sql, search_path),
-            rows,
-            self.gateway.config().clock.now().since(started),
-        );
-    }
-
+impl TransactionAccess<'_> {
     pub(super) fn statistics_functions(&mut self) -> StatisticsFunctions<'_> {
         StatisticsFunctions {
             catalog: self.snapshot(),
             cumulative: &mut self.transaction.cumulative,
             consistency: self.settings.show(FETCH_CONSISTENCY).unwrap_or_default(),
-            gateway: &self.gateway,
-            leased: &self.catalog,
+            gateway: self.gateway,
+            leased: self.catalog,
             database: self.backend.database.id,
         }
     }
+}
+
+/// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
+pub(crate) fn count_statement(view: &SessionView<'_>, sql: &str, tag: &str, started: kv::Instant) {
+    let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+    let by = (view.snapshot().user(), oids::database(view.backend.database.id));
+    let search_path = view.settings.show(SEARCH_PATH).unwrap_or_default();
+    view.gateway.statements().record(by, (sql, search_path), rows, view.gateway.config().clock.now().since(started));
 }

@@ -14,10 +14,8 @@ use catalog::{
 };
 use ddl::integrity::{self, Fault, MAX_FAULTS};
 use futures::{FutureExt, future::BoxFuture};
-use kv::Txn;
 use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use system::access::privileges;
-use table::reader::Reader;
 
 use crate::session::{Session, host::evaluator::SessionEvaluator, node::SqlNode};
 
@@ -74,8 +72,9 @@ impl Session {
             let table = table_of(&catalog, oid)?;
             authorize(&catalog, table)?;
             let tables = tables_read(&catalog, table.id);
-            self.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
-            let (reader, _) = self.newest_reader(&tables).await?;
+            let mut access = self.transaction();
+            access.lock_tables_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
+            let (reader, _) = access.newest_reader(&tables).await?;
             // ACCESS SHARE does not block every schema change. So start over if a table's definition has changed while
             // the locks and the snapshot were taken.
             let newest = self.snapshot();
@@ -87,18 +86,6 @@ impl Session {
                 return self.transaction.check_schema_current(&self.catalog).map(|()| faults);
             }
         }
-    }
-
-    /// Returns a table reader like [`Session::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
-    /// `tables` makes it unreadable at that snapshot.
-    pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
-        let (reader, filling) = self.reader().await?;
-        let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
-        let read_ts = reader.main().read_ts().await?;
-        if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
-            return Err(SqlError::serialization("A table was changed since the transaction began."));
-        }
-        Ok((reader, filling))
     }
 
     /// Checks the integrity of the table `name`, or of all permanent tables if `name` is empty. Each table is checked

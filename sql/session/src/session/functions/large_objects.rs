@@ -1,7 +1,5 @@
 //! The functions and statements for large objects (PostgreSQL manual, 35). [`catalog::large_object`] stores them.
 
-use std::sync::Arc;
-
 use catalog::{
     access::{Class, denied, roles},
     error::{SqlError, SqlResult, SqlState},
@@ -14,7 +12,7 @@ use gateway::cancel::StatementGuard;
 use pg::access::{AccessChange, ObjectName};
 use proto::version::Feature;
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// The flags of `lo_open`.
 const INV_WRITE: i64 = 0x2_0000;
@@ -108,309 +106,321 @@ fn oid_of(name: &ObjectName) -> SqlResult<u32> {
     number.parse().map_err(|_| SqlError::invalid_input("oid", number))
 }
 
-impl Session {
-    /// Evaluates a function for which [`is_function`] holds. No argument is NULL.
-    pub(crate) async fn large_object_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
-        let number = |at: usize| match arguments.get(at) {
-            Some(Datum::Oid(oid)) => i64::from(*oid),
-            other => other.and_then(Datum::as_i64).unwrap_or(0),
-        };
-        let data = if let Some(Datum::Bytea(data)) = arguments.last() { &data[..] } else { &[][..] };
-        let (first, oid) = (number(0), number(0) as u32);
-        match name {
-            "obj_description" => Ok(self.large_objects().await?.comment(oid).await?.map_or(Datum::Null, Datum::text)),
-            "lo_creat" => self.create_large_object("lo_creat()", 0, &[]).await,
-            "lo_create" => self.create_large_object("lo_create()", oid, &[]).await,
-            "lo_from_bytea" => self.create_large_object("lo_from_bytea()", oid, data).await,
-            "lo_unlink" => {
-                self.admit_write("lo_unlink()", false)?;
-                self.unlink_large_object(oid).await.map(|()| Datum::Int4(1))
-            }
-            "lo_get" => {
-                let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
-                let length =
-                    u64::try_from(length).map_err(|_| invalid("requested length cannot be negative".into()))?;
-                let objects = self.large_objects().await?;
-                let metadata = self.permitted_metadata(&objects, oid, acl::SELECT).await?;
-                let data =
-                    read_large_object(&self.guard(), &objects, oid, &metadata, position(number(1), "seek")?, length)
-                        .await?;
-                Ok(Datum::Bytea(data.into()))
-            }
-            "lo_put" => {
-                self.admit_write("lo_put()", false)?;
-                let objects = self.lock_large_object(oid).await?;
-                let metadata = self.permitted_metadata(&objects, oid, acl::SELECT | acl::UPDATE).await?;
-                write(&objects, oid, metadata, position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
-            }
-            "lo_open" => self.open_large_object(oid, number(1)).await,
-            "lo_close" => {
-                let descriptors = &mut self.open(false)?.large_objects;
-                descriptors.get(first)?;
-                descriptors.0[first as usize] = None;
-                Ok(Datum::Int4(0))
-            }
-            "lo_tell" | "lo_tell64" => {
-                position_result(name, first, self.open(false)?.large_objects.get(first)?.position)
-            }
-            "loread" | "lo_lseek" | "lo_lseek64" => self.read_or_seek(name, first, number(1), number(2)).await,
-            "lowrite" => self.write_descriptor(first, data).await,
-            "lo_truncate" | "lo_truncate64" => {
-                let (objects, open, metadata) = self.lock_writable_descriptor("lo_truncate()", first).await?;
-                objects.truncate(open.oid, metadata, position(number(1), "truncation")?).await.map(|()| Datum::Int4(0))
-            }
-            _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
-                .with_hint("Use psql's \\lo_import and \\lo_export.")),
+/// Evaluates a function for which [`is_function`] holds. No argument is NULL.
+pub(crate) async fn large_object_function(
+    access: &mut TransactionAccess<'_>,
+    name: &str,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
+    let number = |at: usize| match arguments.get(at) {
+        Some(Datum::Oid(oid)) => i64::from(*oid),
+        other => other.and_then(Datum::as_i64).unwrap_or(0),
+    };
+    let data = if let Some(Datum::Bytea(data)) = arguments.last() { &data[..] } else { &[][..] };
+    let (first, oid) = (number(0), number(0) as u32);
+    match name {
+        "obj_description" => {
+            Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
+        }
+        "lo_creat" => create_large_object(access, "lo_creat()", 0, &[]).await,
+        "lo_create" => create_large_object(access, "lo_create()", oid, &[]).await,
+        "lo_from_bytea" => create_large_object(access, "lo_from_bytea()", oid, data).await,
+        "lo_unlink" => {
+            access.admit_write("lo_unlink()", false)?;
+            unlink_large_object(access, oid).await.map(|()| Datum::Int4(1))
+        }
+        "lo_get" => {
+            let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
+            let length = u64::try_from(length).map_err(|_| invalid("requested length cannot be negative".into()))?;
+            let objects = current_large_objects(access).await?;
+            let metadata = permitted_metadata(access, &objects, oid, acl::SELECT).await?;
+            let data =
+                read_large_object(&access.guard(), &objects, oid, &metadata, position(number(1), "seek")?, length)
+                    .await?;
+            Ok(Datum::Bytea(data.into()))
+        }
+        "lo_put" => {
+            access.admit_write("lo_put()", false)?;
+            let objects = lock_large_object(access, oid).await?;
+            let metadata = permitted_metadata(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
+            write(&objects, oid, metadata, position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
+        }
+        "lo_open" => open_large_object(access, oid, number(1)).await,
+        "lo_close" => {
+            let descriptors = &mut access.open(false)?.large_objects;
+            descriptors.get(first)?;
+            descriptors.0[first as usize] = None;
+            Ok(Datum::Int4(0))
+        }
+        "lo_tell" | "lo_tell64" => position_result(name, first, access.open(false)?.large_objects.get(first)?.position),
+        "loread" | "lo_lseek" | "lo_lseek64" => read_or_seek(access, name, first, number(1), number(2)).await,
+        "lowrite" => write_descriptor(access, first, data).await,
+        "lo_truncate" | "lo_truncate64" => {
+            let (objects, open, metadata) = lock_writable_descriptor(access, "lo_truncate()", first).await?;
+            objects.truncate(open.oid, metadata, position(number(1), "truncation")?).await.map(|()| Datum::Int4(0))
+        }
+        _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
+            .with_hint("Use psql's \\lo_import and \\lo_export.")),
+    }
+}
+
+/// Returns the large objects of the session's database at the current statement's snapshot.
+pub(crate) async fn current_large_objects(access: &mut TransactionAccess<'_>) -> SqlResult<LargeObjects> {
+    Ok(LargeObjects::new(access.txn().await?, access.backend.database.id))
+}
+
+/// Locks an object, which need not exist, and returns a view in which it is up to date. Fails with 40001 if the
+/// transaction keeps a snapshot that is older than the object's last change.
+async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<LargeObjects> {
+    let keys = [large_object::metadata_key(access.backend.database.id, oid)];
+    let lock = access.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
+    let (begun, guard) = (access.locking_txn().await?, access.guard());
+    let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
+    let txn = access.txn().await?;
+    if access.open(false)?.isolation.keeps_snapshot() {
+        let snapshot = txn.read_ts().await?;
+        if locked.iter().any(|row| row.commit_ts > snapshot) {
+            return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
         }
     }
+    Ok(LargeObjects::new(txn, access.backend.database.id))
+}
 
-    /// Returns the large objects of the session's database at the current statement's snapshot.
-    pub(crate) async fn large_objects(&mut self) -> SqlResult<LargeObjects> {
-        Ok(LargeObjects::new(self.txn().await?, self.backend.database.id))
+/// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
+async fn permitted_metadata(
+    access: &mut TransactionAccess<'_>,
+    objects: &LargeObjects,
+    oid: u32,
+    privileges: Privileges,
+) -> SqlResult<Metadata> {
+    let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    let is_allowed = access.settings.is_on("lo_compat_privileges") || metadata.allows(&access.snapshot(), privileges);
+    is_allowed.then_some(metadata).ok_or_else(|| denied(format!("permission denied for large object {oid}")))
+}
+
+/// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
+async fn lock_owned(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
+    let objects = lock_large_object(access, oid).await?;
+    let (metadata, catalog) = (objects.metadata(oid).await?.ok_or_else(|| missing(oid))?, access.snapshot());
+    match catalog.acts_as(catalog.user(), metadata.owner) {
+        true => Ok((objects, metadata)),
+        false => Err(denied(format!("must be owner of large object {oid}"))),
     }
+}
 
-    /// Locks an object, which need not exist, and returns a view in which it is up to date. Fails with 40001 if the
-    /// transaction keeps a snapshot that is older than the object's last change.
-    async fn lock_large_object(&mut self, oid: u32) -> SqlResult<LargeObjects> {
-        let keys = [large_object::metadata_key(self.backend.database.id, oid)];
-        let lock = self.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
-        let (begun, guard) = (self.locking_txn().await?, self.guard());
-        let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
-        let txn = self.txn().await?;
-        if self.open(false)?.isolation.keeps_snapshot() {
-            let snapshot = txn.read_ts().await?;
-            if locked.iter().any(|row| row.commit_ts > snapshot) {
-                return Err(SqlError::serialization(format!("Another transaction changed the large object {oid}.")));
-            }
-        }
-        Ok(LargeObjects::new(txn, self.backend.database.id))
-    }
-
-    /// Returns an object's metadata. Fails with 42704 if it does not exist, and with 42501 without the privileges.
-    async fn permitted_metadata(
-        &mut self,
-        objects: &LargeObjects,
-        oid: u32,
-        privileges: Privileges,
-    ) -> SqlResult<Metadata> {
-        let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-        let is_allowed = self.settings.is_on("lo_compat_privileges") || metadata.allows(&self.snapshot(), privileges);
-        is_allowed.then_some(metadata).ok_or_else(|| denied(format!("permission denied for large object {oid}")))
-    }
-
-    /// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
-    async fn lock_owned(&mut self, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
-        let objects = self.lock_large_object(oid).await?;
-        let (metadata, catalog) = (objects.metadata(oid).await?.ok_or_else(|| missing(oid))?, self.snapshot());
-        match catalog.acts_as(catalog.user(), metadata.owner) {
-            true => Ok((objects, metadata)),
-            false => Err(denied(format!("must be owner of large object {oid}"))),
-        }
-    }
-
-    /// Creates an object with this data under the oid `requested_oid`, or under an unused one if that is 0.
-    async fn create_large_object(
-        &mut self,
-        command: &'static str,
-        requested_oid: u32,
-        data: &[u8],
-    ) -> SqlResult<Datum> {
-        self.admit_write(command, false)?;
-        let gateway = Arc::clone(&self.gateway);
-        gateway.check_cluster_version(&[Feature::ExtendedObjects]).await?;
-        let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
-        let mut oid = requested_oid;
-        for attempt in 0..if requested_oid == 0 { OID_ATTEMPTS } else { 1 } {
-            if requested_oid == 0 {
-                oid = (FIRST_OID + (id + (1 << attempt)) % OID_COUNT) as u32;
-                // Locking an existing object would make its writers wait for this transaction.
-                if self.large_objects().await?.metadata(oid).await?.is_some() {
-                    continue;
-                }
-            }
-            let objects = self.lock_large_object(oid).await?;
-            if objects.metadata(oid).await?.is_none() {
-                let metadata = Metadata { owner: self.snapshot().user(), acl: None, length: 0 };
-                return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
-            }
-        }
-        const INDEX: &str = "pg_largeobject_metadata_oid_index";
-        Err(SqlError::new(
-            SqlState::UNIQUE_VIOLATION,
-            format!("duplicate key value violates unique constraint \"{INDEX}\""),
-        )
-        .with_detail(format!("Key (oid)=({oid}) already exists."))
-        .with_constraint(INDEX))
-    }
-
-    async fn unlink_large_object(&mut self, oid: u32) -> SqlResult<()> {
-        let objects = match self.settings.is_on("lo_compat_privileges") {
-            true => self.lock_large_object(oid).await?,
-            false => self.lock_owned(oid).await?.0,
-        };
-        objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-        objects.delete(oid).await?;
-        self.open(false)?.large_objects.0.iter_mut().for_each(|slot| _ = slot.take_if(|open| open.oid == oid));
-        Ok(())
-    }
-
-    async fn open_large_object(&mut self, oid: u32, flags: i64) -> SqlResult<Datum> {
-        let writes = flags & INV_WRITE != 0;
-        if writes {
-            self.admit_write("lo_open(INV_WRITE)", false)?;
-        } else if flags & INV_READ == 0 {
-            return Err(invalid(format!("invalid flags for opening a large object: {flags}")));
-        }
-        let objects = LargeObjects::new(self.txn().await?.as_statement(), self.backend.database.id);
-        self.permitted_metadata(&objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
-        let open = self.open(false)?;
-        let (snapshot, savepoints) = ((!writes).then_some(objects), open.savepoints.len());
-        open.large_objects.add(Descriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
-    }
-
-    /// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
-    async fn read_or_seek(&mut self, name: &str, number: i64, amount: i64, whence: i64) -> SqlResult<Datum> {
-        let open = self.open(false)?.large_objects.get(number)?.clone();
-        let objects = if let Some(snapshot) = open.snapshot { snapshot } else { self.large_objects().await? };
-        let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
-        let (next, result) = if name == "loread" {
-            let most = u64::try_from(amount).unwrap_or(0);
-            let data = read_large_object(&self.guard(), &objects, open.oid, &metadata, open.position, most).await?;
-            (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
-        } else {
-            let origin =
-                usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
-            let origin = origin.ok_or_else(|| invalid(format!("invalid whence setting: {whence}")))?;
-            let target = position(origin.cast_signed().wrapping_add(amount), "seek")?;
-            (target, position_result(name, number, target))
-        };
-        self.open(false)?.large_objects.get(number)?.position = next;
-        result
-    }
-
-    /// Locks the object of a descriptor. Fails with 55000 if the descriptor is read-only.
-    async fn lock_writable_descriptor(
-        &mut self,
-        command: &'static str,
-        number: i64,
-    ) -> SqlResult<(LargeObjects, Descriptor, Metadata)> {
-        self.admit_write(command, false)?;
-        let open = self.open(false)?.large_objects.get(number)?.clone();
-        if open.snapshot.is_some() {
-            let message = format!("large object descriptor {number} was not opened for writing");
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
-        let objects = self.lock_large_object(open.oid).await?;
-        let metadata = objects.metadata(open.oid).await?.ok_or_else(|| missing(open.oid))?;
-        Ok((objects, open, metadata))
-    }
-
-    async fn write_descriptor(&mut self, number: i64, data: &[u8]) -> SqlResult<Datum> {
-        let (objects, open, metadata) = self.lock_writable_descriptor("lowrite()", number).await?;
-        write(&objects, open.oid, metadata, open.position, data).await?;
-        self.open(false)?.large_objects.get(number)?.position += data.len() as u64;
-        Ok(Datum::Int4(data.len() as i32))
-    }
-
-    /// Runs COMMENT ON LARGE OBJECT. An empty text removes the comment.
-    pub(crate) async fn comment_on_large_object(&mut self, name: &ObjectName, text: &str) -> SqlResult<()> {
-        let oid = oid_of(name)?;
-        let (objects, metadata) = self.lock_owned(oid).await?;
-        objects.set_comment(oid, &metadata, text).await
-    }
-
-    /// Runs GRANT, REVOKE or OWNER TO for large objects, and returns the command tag. Returns `None` for a statement
-    /// about other objects.
-    pub(crate) async fn change_large_object_access(
-        &mut self,
-        change: &AccessChange,
-    ) -> SqlResult<Option<&'static str>> {
-        let catalog = self.snapshot();
-        match change {
-            AccessChange::Acl(change, names) if change.class == Class::LargeObject => {
-                for name in names {
-                    let oid = oid_of(name)?;
-                    let objects = self.lock_large_object(oid).await?;
-                    let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
-                    self.outbox.add_notices(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
-                    objects.put(oid, &metadata).await?;
-                }
-                Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))
-            }
-            AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
-                let (oid, to) = (oid_of(name)?, roles::resolve(&catalog, to)?);
-                let (objects, mut metadata) = self.lock_owned(oid).await?;
-                catalog.check_member(to)?;
-                metadata.transfer(to);
-                objects.put(oid, &metadata).await.map(|()| Some(Class::LargeObject.alter_tag()))
-            }
-            _ => Ok(None),
-        }
-    }
-
-    /// Completes an authorized REASSIGN OWNED, which gives the large objects of `role` to `heir`, or DROP OWNED, which
-    /// deletes them and revokes the role's privileges on all others.
-    pub(crate) async fn disown_large_objects(&mut self, role: u32, heir: Option<u32>) -> SqlResult<()> {
-        let catalog = self.snapshot();
-        for (oid, _) in self.large_objects().await?.list(|metadata| metadata.mentions(role)).await? {
-            let objects = self.lock_large_object(oid).await?;
-            let Some(mut metadata) = objects.metadata(oid).await? else { continue };
-            match (metadata.owner == role, heir) {
-                (true, None) => {
-                    objects.delete(oid).await?;
-                    continue;
-                }
-                (true, Some(heir)) => metadata.transfer(heir),
-                (false, Some(_)) => continue,
-                (false, None) => {
-                    let grantors = Grantors { owner: metadata.owner, inherited: &|role| catalog.roles_of(role, true) };
-                    let mut acl = metadata.effective_acl();
-                    let mut items =
-                        acl.items.clone().into_iter().filter(|item| item.grantee == role || item.grantor == role);
-                    items.try_for_each(|item| acl.revoke(item, true, &grantors))?;
-                    metadata.acl = Some(acl);
-                }
-            }
-            objects.put(oid, &metadata).await?;
-        }
-        Ok(())
-    }
-
-    /// Fails with 2BP01 if one of the roles that DROP ROLE names owns a large object in any database, or has privileges
-    /// on one.
-    pub(crate) async fn check_roles_without_large_objects(&mut self, names: &[String]) -> SqlResult<()> {
-        /// The maximum number of objects that the error lists.
-        const MAX_LISTED: usize = 100;
-        let (catalog, txn) = (self.snapshot(), self.locking_txn().await?.at_fresh_snapshot());
-        let databases = Vec::from_iter(catalog.databases());
-        for name in names {
-            let (Some(role), mut lines) = (catalog.roles().named(name).map(|role| role.oid), Vec::new()) else {
+/// Creates an object with this data under the oid `requested_oid`, or under an unused one if that is 0.
+async fn create_large_object(
+    access: &mut TransactionAccess<'_>,
+    command: &'static str,
+    requested_oid: u32,
+    data: &[u8],
+) -> SqlResult<Datum> {
+    access.admit_write(command, false)?;
+    let gateway = access.gateway;
+    gateway.check_cluster_version(&[Feature::ExtendedObjects]).await?;
+    let id = if requested_oid == 0 { gateway.config().pd.alloc_ids(1).await? % OID_COUNT } else { 0 };
+    let mut oid = requested_oid;
+    for attempt in 0..if requested_oid == 0 { OID_ATTEMPTS } else { 1 } {
+        if requested_oid == 0 {
+            oid = (FIRST_OID + (id + (1 << attempt)) % OID_COUNT) as u32;
+            // Locking an existing object would make its writers wait for this transaction.
+            if current_large_objects(access).await?.metadata(oid).await?.is_some() {
                 continue;
-            };
-            for database in &databases {
-                let found =
-                    LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
-                let line = |(oid, metadata): &(u32, Metadata)| {
-                    format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
-                };
-                match found.len() {
-                    0 => {}
-                    _ if database.id == self.backend.database.id => {
-                        lines.extend(found.iter().take(MAX_LISTED).map(line))
-                    }
-                    1 => lines.push(format!("1 object in database {}", database.name)),
-                    count => lines.push(format!("{count} objects in database {}", database.name)),
-                }
-            }
-            if !lines.is_empty() {
-                let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
-                return Err(
-                    SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(lines.join("\n"))
-                );
             }
         }
-        Ok(())
+        let objects = lock_large_object(access, oid).await?;
+        if objects.metadata(oid).await?.is_none() {
+            let metadata = Metadata { owner: access.snapshot().user(), acl: None, length: 0 };
+            return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
+        }
     }
+    const INDEX: &str = "pg_largeobject_metadata_oid_index";
+    Err(SqlError::new(
+        SqlState::UNIQUE_VIOLATION,
+        format!("duplicate key value violates unique constraint \"{INDEX}\""),
+    )
+    .with_detail(format!("Key (oid)=({oid}) already exists."))
+    .with_constraint(INDEX))
+}
+
+async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<()> {
+    let objects = match access.settings.is_on("lo_compat_privileges") {
+        true => lock_large_object(access, oid).await?,
+        false => lock_owned(access, oid).await?.0,
+    };
+    objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    objects.delete(oid).await?;
+    access.open(false)?.large_objects.0.iter_mut().for_each(|slot| _ = slot.take_if(|open| open.oid == oid));
+    Ok(())
+}
+
+async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: i64) -> SqlResult<Datum> {
+    let writes = flags & INV_WRITE != 0;
+    if writes {
+        access.admit_write("lo_open(INV_WRITE)", false)?;
+    } else if flags & INV_READ == 0 {
+        return Err(invalid(format!("invalid flags for opening a large object: {flags}")));
+    }
+    let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
+    permitted_metadata(access, &objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
+    let open = access.open(false)?;
+    let (snapshot, savepoints) = ((!writes).then_some(objects), open.savepoints.len());
+    open.large_objects.add(Descriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
+}
+
+/// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
+async fn read_or_seek(
+    access: &mut TransactionAccess<'_>,
+    name: &str,
+    number: i64,
+    amount: i64,
+    whence: i64,
+) -> SqlResult<Datum> {
+    let open = access.open(false)?.large_objects.get(number)?.clone();
+    let objects = if let Some(snapshot) = open.snapshot { snapshot } else { current_large_objects(access).await? };
+    let metadata = objects.metadata(open.oid).await?.unwrap_or_default();
+    let (next, result) = if name == "loread" {
+        let most = u64::try_from(amount).unwrap_or(0);
+        let data = read_large_object(&access.guard(), &objects, open.oid, &metadata, open.position, most).await?;
+        (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
+    } else {
+        let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
+        let origin = origin.ok_or_else(|| invalid(format!("invalid whence setting: {whence}")))?;
+        let target = position(origin.cast_signed().wrapping_add(amount), "seek")?;
+        (target, position_result(name, number, target))
+    };
+    access.open(false)?.large_objects.get(number)?.position = next;
+    result
+}
+
+/// Locks the object of a descriptor. Fails with 55000 if the descriptor is read-only.
+async fn lock_writable_descriptor(
+    access: &mut TransactionAccess<'_>,
+    command: &'static str,
+    number: i64,
+) -> SqlResult<(LargeObjects, Descriptor, Metadata)> {
+    access.admit_write(command, false)?;
+    let open = access.open(false)?.large_objects.get(number)?.clone();
+    if open.snapshot.is_some() {
+        let message = format!("large object descriptor {number} was not opened for writing");
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    let objects = lock_large_object(access, open.oid).await?;
+    let metadata = objects.metadata(open.oid).await?.ok_or_else(|| missing(open.oid))?;
+    Ok((objects, open, metadata))
+}
+
+async fn write_descriptor(access: &mut TransactionAccess<'_>, number: i64, data: &[u8]) -> SqlResult<Datum> {
+    let (objects, open, metadata) = lock_writable_descriptor(access, "lowrite()", number).await?;
+    write(&objects, open.oid, metadata, open.position, data).await?;
+    access.open(false)?.large_objects.get(number)?.position += data.len() as u64;
+    Ok(Datum::Int4(data.len() as i32))
+}
+
+/// Runs COMMENT ON LARGE OBJECT. An empty text removes the comment.
+pub(crate) async fn comment_on_large_object(
+    access: &mut TransactionAccess<'_>,
+    name: &ObjectName,
+    text: &str,
+) -> SqlResult<()> {
+    let oid = oid_of(name)?;
+    let (objects, metadata) = lock_owned(access, oid).await?;
+    objects.set_comment(oid, &metadata, text).await
+}
+
+/// Runs GRANT, REVOKE or OWNER TO for large objects, and returns the command tag. Returns `None` for a statement
+/// about other objects.
+pub(crate) async fn change_large_object_access(
+    access: &mut TransactionAccess<'_>,
+    change: &AccessChange,
+) -> SqlResult<Option<&'static str>> {
+    let catalog = access.snapshot();
+    match change {
+        AccessChange::Acl(change, names) if change.class == Class::LargeObject => {
+            for name in names {
+                let oid = oid_of(name)?;
+                let objects = lock_large_object(access, oid).await?;
+                let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+                access.outbox.add_notices(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
+                objects.put(oid, &metadata).await?;
+            }
+            Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))
+        }
+        AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
+            let (oid, to) = (oid_of(name)?, roles::resolve(&catalog, to)?);
+            let (objects, mut metadata) = lock_owned(access, oid).await?;
+            catalog.check_member(to)?;
+            metadata.transfer(to);
+            objects.put(oid, &metadata).await.map(|()| Some(Class::LargeObject.alter_tag()))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Completes an authorized REASSIGN OWNED, which gives the large objects of `role` to `heir`, or DROP OWNED, which
+/// deletes them and revokes the role's privileges on all others.
+pub(crate) async fn disown_large_objects(
+    access: &mut TransactionAccess<'_>,
+    role: u32,
+    heir: Option<u32>,
+) -> SqlResult<()> {
+    let catalog = access.snapshot();
+    for (oid, _) in current_large_objects(access).await?.list(|metadata| metadata.mentions(role)).await? {
+        let objects = lock_large_object(access, oid).await?;
+        let Some(mut metadata) = objects.metadata(oid).await? else { continue };
+        match (metadata.owner == role, heir) {
+            (true, None) => {
+                objects.delete(oid).await?;
+                continue;
+            }
+            (true, Some(heir)) => metadata.transfer(heir),
+            (false, Some(_)) => continue,
+            (false, None) => {
+                let grantors = Grantors { owner: metadata.owner, inherited: &|role| catalog.roles_of(role, true) };
+                let mut acl = metadata.effective_acl();
+                let mut items =
+                    acl.items.clone().into_iter().filter(|item| item.grantee == role || item.grantor == role);
+                items.try_for_each(|item| acl.revoke(item, true, &grantors))?;
+                metadata.acl = Some(acl);
+            }
+        }
+        objects.put(oid, &metadata).await?;
+    }
+    Ok(())
+}
+
+/// Fails with 2BP01 if one of the roles that DROP ROLE names owns a large object in any database, or has privileges
+/// on one.
+pub(crate) async fn check_roles_without_large_objects(
+    access: &mut TransactionAccess<'_>,
+    names: &[String],
+) -> SqlResult<()> {
+    /// The maximum number of objects that the error lists.
+    const MAX_LISTED: usize = 100;
+    let (catalog, txn) = (access.snapshot(), access.locking_txn().await?.at_fresh_snapshot());
+    let databases = Vec::from_iter(catalog.databases());
+    for name in names {
+        let (Some(role), mut lines) = (catalog.roles().named(name).map(|role| role.oid), Vec::new()) else {
+            continue;
+        };
+        for database in &databases {
+            let found = LargeObjects::new(txn.clone(), database.id).list(|metadata| metadata.mentions(role)).await?;
+            let line = |(oid, metadata): &(u32, Metadata)| {
+                format!("{} large object {oid}", if metadata.owner == role { "owner of" } else { "privileges for" })
+            };
+            match found.len() {
+                0 => {}
+                _ if database.id == access.backend.database.id => lines.extend(found.iter().take(MAX_LISTED).map(line)),
+                1 => lines.push(format!("1 object in database {}", database.name)),
+                count => lines.push(format!("{count} objects in database {}", database.name)),
+            }
+        }
+        if !lines.is_empty() {
+            let message = format!("role \"{name}\" cannot be dropped because some objects depend on it");
+            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_detail(lines.join("\n")));
+        }
+    }
+    Ok(())
 }
 
 /// Writes to a locked object. Fails with 22023 if it would grow beyond the maximum length.

@@ -25,9 +25,10 @@ use gateway::{
 use proto::wire::SignalRequest;
 
 use super::{
-    Session,
+    Session, SessionView, SettingsEditor, TransactionAccess,
     settings::Settings,
-    transaction::{State, retry::is_repeatable_function},
+    transaction::{recording::emit_message, retry::is_repeatable_function},
+    utility::subscription::reset_subscription_statistics,
     walsender::slots,
 };
 use crate::session::settings::identity;
@@ -38,7 +39,8 @@ const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
 const TERMINATION_POLL: Duration = Duration::from_millis(20);
 const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
 /// The settings that are modes of the current transaction.
-const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
+pub(super) const OF_TRANSACTION: [&str; 3] =
+    ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
 /// Returns whether the setting is a mode of the current transaction, such as `transaction_isolation`.
 pub(crate) fn is_transaction_mode(name: &str) -> bool {
@@ -74,177 +76,160 @@ impl Session {
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void())
             }
-            "set_config" => self.set_config(arguments),
+            "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
-                Box::pin(self.reset_subscription_statistics(arguments.first())).await.map(|()| void())
+                Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void())
             }
-            _ if slots::is_function(name) => Box::pin(self.slots().slot_function(name, arguments)).await,
+            _ if slots::is_function(name) => Box::pin(self.transaction().slots().slot_function(name, arguments)).await,
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
-            _ => self.call_strict_function(name, arguments).await,
-        }
-    }
-
-    /// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
-    async fn call_strict_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
-        match name {
-            _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
-                Box::pin(self.origin_function(what, arguments)).await
-            }
-            "current_query" => Ok(Datum::text(self.backend.current_query())),
-            "current_setting" => self.current_setting(arguments),
-            "setseed" if let [Datum::Float8(seed)] = arguments => self.transaction.set_seed(*seed).map(|()| void()),
-            "pg_client_encoding" => Ok(Datum::text(self.client_encoding().name())),
-            "pg_blocking_pids" => Box::pin(blocking_pids(&self.gateway, &self.settings.format, &arguments[0])).await,
-            // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
-            "pg_reload_conf" => match self.snapshot().is_superuser() {
-                true => Ok(Datum::Bool(true)),
-                false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
-            },
-            pg::LISTENING_CHANNEL => {
-                let place = arguments[0].as_i64().unwrap_or(0) as usize;
-                Ok(self.gateway.channels().channel_of(&self.backend, place).map_or(Datum::Null, Datum::text))
-            }
-            "pg_cancel_backend" => self.signal_backend(arguments, false).await,
-            "pg_terminate_backend" => self.signal_backend(arguments, true).await,
-            "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
-                let duration = sleep_duration(&self.gateway, arguments);
-                if !duration.is_zero() {
-                    self.gateway.config().clock.sleep(duration).await;
-                }
-                Ok(void())
-            }
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
-            "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
-                self.transaction.routines.table_rewrite(name)
-            }
-            "pg_logical_emit_message" => Box::pin(self.emit_message(arguments)).await,
-            "pg_export_snapshot" => self.export_snapshot().await.map(Datum::text),
-            _ if large_objects::is_function(name) => Box::pin(self.large_object_function(name, arguments)).await,
-            _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
-                self.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
-            }
-            _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
-                self.statistics_functions().statistic(what, arguments).await
-            }
-            "pg_stat_have_stats" => Box::pin(self.statistics_functions().have_statistics(arguments)).await,
-            "pg_stat_clear_snapshot" => {
-                self.transaction.cumulative.clear_snapshot();
-                Ok(void())
-            }
-            "pg_settings_get_flags" => setting_flags(&self.settings, text(arguments, 0).unwrap_or_default()),
-            "pg_postmaster_start_time" | "pg_conf_load_time" => {
-                Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
-            }
-            "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if self.backend.xid() == 0 => Ok(Datum::Null),
-            "txid_status" | "pg_xact_status" => xid::xid_status(&self.gateway, &arguments[0]).await,
-            "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
-            "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
-                Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into()))
-            }
-            "txid_current_snapshot" => self.xid_snapshot(xid::TXID_SNAPSHOT).await,
-            "pg_current_snapshot" => self.xid_snapshot(xid::PG_SNAPSHOT).await,
-            _ if name.ends_with("_size") => {
-                sizes::size(&self.gateway, &self.snapshot(), &self.catalog, name, arguments).await
-            }
-            "pg_sequence_last_value" => self.sequence_last_value(&arguments[0]).await,
-            _ => match AdvisoryCall::named(name) {
-                Some(locking) => {
-                    self.backend.advisory.set_timeout(self.settings.typed.lock_timeout);
-                    locking.run(&self.backend, arguments).await
-                }
-                None => Err(SqlError::unsupported(format!("the function {name}"))),
-            },
+            _ => call_strict_function(&mut self.transaction(), name, arguments).await,
         }
     }
+}
 
-    /// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
-    /// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
-    async fn signal_backend(&mut self, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
-        let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
-            .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
-        let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
-        // No session has a process id that is zero or negative.
-        let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
-        let client = self.gateway.client().clone();
-        if !self.snapshot().is_superuser() {
-            let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-            let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
-            if targets.is_empty() {
-                return Ok(Datum::Bool(false));
+/// Evaluates a built-in function whose result is NULL for a NULL argument. `arguments` has none.
+async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    match name {
+        _ if let Some(what) = name.strip_prefix("pg_replication_origin_") => {
+            Box::pin(origins::origin_function(access, what, arguments)).await
+        }
+        "current_query" => Ok(Datum::text(access.backend.current_query())),
+        "current_setting" => current_setting(&access.view(), arguments),
+        "setseed" if let [Datum::Float8(seed)] = arguments => access.transaction.set_seed(*seed).map(|()| void()),
+        "pg_client_encoding" => Ok(Datum::text(access.settings.typed.client_encoding.name())),
+        "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
+        // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
+        "pg_reload_conf" => match access.snapshot().is_superuser() {
+            true => Ok(Datum::Bool(true)),
+            false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
+        },
+        pg::LISTENING_CHANNEL => {
+            let place = arguments[0].as_i64().unwrap_or(0) as usize;
+            Ok(access.gateway.channels().channel_of(access.backend, place).map_or(Datum::Null, Datum::text))
+        }
+        "pg_cancel_backend" => signal_backend(&access.view(), arguments, false).await,
+        "pg_terminate_backend" => signal_backend(&access.view(), arguments, true).await,
+        "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
+            let duration = sleep_duration(access.gateway, arguments);
+            if !duration.is_zero() {
+                access.gateway.config().clock.sleep(duration).await;
             }
-            targets.iter().try_for_each(|target| identity::check_signal(&self.snapshot(), &target.user, terminate))?;
+            Ok(void())
         }
-        let signal = SignalRequest { pid, terminate, ..Default::default() };
-        let exists = self.gateway.backends().signal(&signal) || client.signal(signal).await?;
-        let clock = Arc::clone(&self.gateway.config().clock);
-        let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
-        if !exists || timeout_ms == 0 {
-            return Ok(Datum::Bool(exists));
+        "pg_event_trigger_table_rewrite_oid" | "pg_event_trigger_table_rewrite_reason" => {
+            access.transaction.routines.table_rewrite(name)
         }
-        while clock.now() < deadline {
-            clock.sleep(TERMINATION_POLL).await;
-            let gateways = client.gateways().await?;
-            if gateways.iter().all(|(_, gateway)| gateway.sessions.iter().all(|session| session.pid != pid)) {
-                return Ok(Datum::Bool(true));
+        "pg_logical_emit_message" => Box::pin(emit_message(access, arguments)).await,
+        "pg_export_snapshot" => access.export_snapshot().await.map(Datum::text),
+        _ if large_objects::is_function(name) => {
+            Box::pin(large_objects::large_object_function(access, name, arguments)).await
+        }
+        _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
+            access.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
+        }
+        _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
+            access.statistics_functions().statistic(what, arguments).await
+        }
+        "pg_stat_have_stats" => Box::pin(access.statistics_functions().have_statistics(arguments)).await,
+        "pg_stat_clear_snapshot" => {
+            access.transaction.cumulative.clear_snapshot();
+            Ok(void())
+        }
+        "pg_settings_get_flags" => setting_flags(access.settings, text(arguments, 0).unwrap_or_default()),
+        "pg_postmaster_start_time" | "pg_conf_load_time" => Ok(Datum::TimestampTz(access.gateway.started_us() as i64)),
+        "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if access.backend.xid() == 0 => Ok(Datum::Null),
+        "txid_status" | "pg_xact_status" => xid::xid_status(access.gateway, &arguments[0]).await,
+        "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(xid::current_xid(access).await?.cast_signed())),
+        "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
+            Ok(Datum::Other(xid::current_xid(access).await?.to_be_bytes().to_vec().into()))
+        }
+        "txid_current_snapshot" => xid::xid_snapshot(access, xid::TXID_SNAPSHOT).await,
+        "pg_current_snapshot" => xid::xid_snapshot(access, xid::PG_SNAPSHOT).await,
+        _ if name.ends_with("_size") => {
+            sizes::size(access.gateway, &access.snapshot(), access.catalog, name, arguments).await
+        }
+        "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
+        _ => match AdvisoryCall::named(name) {
+            Some(locking) => {
+                access.backend.advisory.set_timeout(access.settings.typed.lock_timeout);
+                locking.run(access.backend, arguments).await
             }
-        }
-        let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
-        self.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-        Ok(Datum::Bool(false))
+            None => Err(SqlError::unsupported(format!("the function {name}"))),
+        },
     }
+}
 
-    /// Returns the last value that a sequence has issued; NULL before the first one.
-    async fn sequence_last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
-        let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
-        let snapshot = self.snapshot();
-        let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
-        // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
-        // sequence.
-        if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
-            return Ok(Datum::Null);
+/// Implements `pg_cancel_backend` and `pg_terminate_backend` for a session on any node. Returns whether the session
+/// exists. With a timeout in milliseconds as the second argument, waits and returns whether the session has ended.
+async fn signal_backend(view: &SessionView<'_>, arguments: &[Datum], terminate: bool) -> SqlResult<Datum> {
+    let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
+        .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
+    let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
+    // No session has a process id that is zero or negative.
+    let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
+    let client = view.gateway.client().clone();
+    if !view.snapshot().is_superuser() {
+        let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let targets: Vec<_> = sessions.filter(|session| session.pid == pid).collect();
+        if targets.is_empty() {
+            return Ok(Datum::Bool(false));
         }
-        let (reader, _) = self.reader().await?;
-        let value = self.backend.sequences.value(reader.main(), sequence).await?;
-        Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
+        targets.iter().try_for_each(|target| identity::check_signal(&view.snapshot(), &target.user, terminate))?;
     }
+    let signal = SignalRequest { pid, terminate, ..Default::default() };
+    let exists = view.gateway.backends().signal(&signal) || client.signal(signal).await?;
+    let clock = Arc::clone(&view.gateway.config().clock);
+    let deadline = clock.now() + Duration::from_millis(timeout_ms).min(MAX_WAIT);
+    if !exists || timeout_ms == 0 {
+        return Ok(Datum::Bool(exists));
+    }
+    while clock.now() < deadline {
+        clock.sleep(TERMINATION_POLL).await;
+        let gateways = client.gateways().await?;
+        if gateways.iter().all(|(_, gateway)| gateway.sessions.iter().all(|session| session.pid != pid)) {
+            return Ok(Datum::Bool(true));
+        }
+    }
+    let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
+    view.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+    Ok(Datum::Bool(false))
+}
 
-    /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
-    pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
-        let mut settings = self.settings.clone();
-        let (read_only, deferrable) = match &self.transaction.state {
-            State::Open(open) => (open.read_only, open.deferrable),
-            _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
-        };
-        let shown = |truth| if truth { "on" } else { "off" };
-        let values = [self.transaction.isolation(&self.settings)?.name(), shown(read_only), shown(deferrable)];
-        for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
-            if settings.show(name)? != value {
-                settings.put(name, value.to_owned());
-            }
-        }
-        Ok(settings)
+/// Returns the last value that a sequence has issued; NULL before the first one.
+async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) -> SqlResult<Datum> {
+    let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
+    let snapshot = access.snapshot();
+    let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
+    // If the user lacks the privilege, return NULL instead of an error, because `pg_sequences` calls this for every
+    // sequence.
+    if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
+        return Ok(Datum::Null);
     }
+    let (reader, _) = access.reader().await?;
+    let value = access.backend.sequences.value(reader.main(), sequence).await?;
+    Ok(if value.called { Datum::Int8(value.last) } else { Datum::Null })
+}
 
-    fn current_setting(&self, arguments: &[Datum]) -> SqlResult<Datum> {
-        let name = text(arguments, 0).unwrap_or_default();
-        let with_modes = is_transaction_mode(name).then(|| self.settings_with_modes()).transpose()?;
-        match with_modes.as_ref().unwrap_or(&self.settings).show(name) {
-            Ok(value) => Ok(Datum::text(value)),
-            Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
-            Err(error) => Err(error),
-        }
+fn current_setting(view: &SessionView<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+    let name = text(arguments, 0).unwrap_or_default();
+    let with_modes = is_transaction_mode(name).then(|| view.settings_with_modes()).transpose()?;
+    match with_modes.as_ref().unwrap_or(view.settings).show(name) {
+        Ok(value) => Ok(Datum::text(value)),
+        Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
+        Err(error) => Err(error),
     }
+}
 
-    /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
-    fn set_config(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
-        let name = text(arguments, 0)
-            .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
-        match text(arguments, 1) {
-            Some(value) if is_transaction_mode(name) => self.set_transaction_mode(name, value, true)?,
-            value => self.assign_setting(name, value, is_true(arguments, 2))?,
-        }
-        self.current_setting(&arguments[..1])
+/// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
+fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+    let name = text(arguments, 0)
+        .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
+    match text(arguments, 1) {
+        Some(value) if is_transaction_mode(name) => editor.transaction().set_transaction_mode(name, value, true)?,
+        value => editor.assign_setting(name, value, is_true(arguments, 2))?,
     }
+    current_setting(&editor.view(), &arguments[..1])
 }
 
 /// The operation and mode of an advisory lock function.

@@ -12,7 +12,7 @@ use replication::{
     subscription::origin::{self, Holder, Origin, Progress},
 };
 
-use crate::session::{Session, transaction::RoutineState};
+use crate::session::{SessionView, TransactionAccess, transaction::RoutineState};
 
 /// The functions' names after `pg_replication_origin_`, in the order of their oids from [`FIRST_OID`].
 const FUNCTIONS: [&str; 11] = [
@@ -60,144 +60,137 @@ impl RoutineState {
     }
 }
 
-impl Session {
+impl SessionView<'_> {
     /// Identifies this session as the holder of an origin.
     pub fn origin_holder(&self) -> Holder {
         let store = self.gateway.client().local_store().unwrap_or_default().0;
         Holder { gateway: self.gateway.id(), pid: self.backend.pid, store }
     }
+}
 
+impl TransactionAccess<'_> {
     /// Sets the origin that the session holds as a subscription's worker. The caller takes and releases its record.
     pub fn set_worker_origin(&mut self, origin: Option<Origin>) {
         let origin = origin.map(|origin| Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: true }));
         self.transaction.routines.origin = origin;
     }
+}
 
-    /// Commits the open transaction, and with it the origin's new position `lsn`, unless that is zero.
-    pub async fn commit_at_origin(&mut self, lsn: Lsn) -> SqlResult<()> {
-        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = lsn);
-        let outcome = self.commit().await;
-        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = Lsn::default());
-        outcome
-    }
+/// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
+pub(crate) async fn origin_status_reader(access: &mut TransactionAccess<'_>) -> SqlResult<Txn> {
+    check_origin_status_privilege(&access.snapshot())?;
+    access.txn().await
+}
 
-    /// Returns the transaction in which `pg_show_replication_origin_status` reads. Fails with 42501.
-    pub(crate) async fn origin_status_reader(&mut self) -> SqlResult<Txn> {
-        check_origin_status_privilege(&self.snapshot())?;
-        self.txn().await
-    }
-
-    /// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
-    pub(crate) async fn origin_function(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
-        let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
-        check_execute(
-            &self.snapshot(),
-            oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
-        )?;
-        let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
-        let (client, holder) = (self.gateway.client().clone(), self.origin_holder());
-        match what {
-            "create" => return self.create_origin(name).await,
-            "drop" => self.drop_origin(name).await?,
-            "oid" => {
-                let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
-                return Ok(found.map_or(Datum::Null, |origin| Datum::Oid(origin.id)));
-            }
-            "session_setup" if arguments.get(1).and_then(Datum::as_i64).is_some_and(|pid| pid != 0) => {
-                return Err(SqlError::unsupported("a replication origin that two sessions share"));
-            }
-            "session_setup" => self.set_up_origin(name).await?,
-            "session_reset" => {
-                let origin = self.transaction.routines.session_origin()?.origin.clone();
-                self.transaction.routines.origin = None;
-                origin.release(&client, holder).await?;
-            }
-            "session_is_setup" => return Ok(Datum::Bool(self.transaction.routines.origin.is_some())),
-            "session_progress" => {
-                let origin = self.transaction.routines.session_origin()?.origin.clone();
-                return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
-            }
-            "xact_setup" => self.transaction.routines.session_origin()?.lsn = lsn_of(arguments.first())?,
-            "xact_reset" => self
-                .transaction
-                .routines
-                .origin
-                .iter_mut()
-                .for_each(|session_origin| session_origin.lsn = Lsn::default()),
-            "advance" => {
-                let (origin, lsn) = (self.find_origin(name).await?, lsn_of(arguments.get(1))?);
-                let former = origin.former_holder(&client).await?;
-                let timeline_start = client.timeline_start().await?.0;
-                let set = |progress: &mut Progress| {
-                    (progress.remote_lsn, progress.holder, progress.timeline_start) = (lsn.0, None, timeline_start);
-                };
-                origin.change(&client, former, set).await?;
-            }
-            _ => return Ok(lsn_datum(self.find_origin(name).await?.newest_progress(&client).await?.remote_lsn)),
+/// Evaluates the function `pg_replication_origin_<what>`, none of whose arguments is NULL.
+pub(crate) async fn origin_function(
+    access: &mut TransactionAccess<'_>,
+    what: &str,
+    arguments: &[Datum],
+) -> SqlResult<Datum> {
+    let oid = (FIRST_OID..).zip(FUNCTIONS).find(|(_, name)| *name == what).map(|(oid, _)| oid);
+    check_execute(
+        &access.snapshot(),
+        oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
+    )?;
+    let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
+    let (client, holder) = (access.gateway.client().clone(), access.view().origin_holder());
+    match what {
+        "create" => return create_origin(access, name).await,
+        "drop" => drop_origin(access, name).await?,
+        "oid" => {
+            let found = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
+            return Ok(found.map_or(Datum::Null, |origin| Datum::Oid(origin.id)));
         }
-        Ok(Datum::text(""))
-    }
-
-    /// Looks up an origin. Fails with 42704 if there is none.
-    async fn find_origin(&mut self, name: &str) -> SqlResult<Origin> {
-        let found = origin::find(&self.txn().await?.at_fresh_snapshot(), name).await?;
-        found.ok_or_else(|| {
-            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
-        })
-    }
-
-    async fn create_origin(&mut self, name: &str) -> SqlResult<Datum> {
-        if name.starts_with("pg_") {
-            let message = format!("replication origin name \"{name}\" is reserved");
-            return Err(SqlError::new(SqlState::RESERVED_NAME, message)
-                .with_detail("Origin names starting with \"pg_\" are reserved."));
+        "session_setup" if arguments.get(1).and_then(Datum::as_i64).is_some_and(|pid| pid != 0) => {
+            return Err(SqlError::unsupported("a replication origin that two sessions share"));
         }
-        self.admit_write("pg_replication_origin_create()", false)?;
-        self.gateway.check_cluster_version(&[proto::version::Feature::LogicalReplication]).await?;
-        Ok(Datum::Oid(origin::create(&self.txn().await?, name).await?.id))
-    }
-
-    async fn drop_origin(&mut self, name: &str) -> SqlResult<()> {
-        self.admit_write("pg_replication_origin_drop()", false)?;
-        let (origin, client) = (self.find_origin(name).await?, self.gateway.client().clone());
-        if let Some(holder) = origin.newest_progress(&client).await?.holder
-            && holder.is_alive(&client).await?
-        {
-            let message =
-                format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
-            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+        "session_setup" => set_up_origin(access, name).await?,
+        "session_reset" => {
+            let origin = access.transaction.routines.session_origin()?.origin.clone();
+            access.transaction.routines.origin = None;
+            origin.release(&client, holder).await?;
         }
-        origin::remove(&self.txn().await?, name).await
-    }
-
-    async fn set_up_origin(&mut self, name: &str) -> SqlResult<()> {
-        let (origin, client, holder) =
-            (self.find_origin(name).await?, self.gateway.client().clone(), self.origin_holder());
-        if self.transaction.routines.origin.is_some() {
-            return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
+        "session_is_setup" => return Ok(Datum::Bool(access.transaction.routines.origin.is_some())),
+        "session_progress" => {
+            let origin = access.transaction.routines.session_origin()?.origin.clone();
+            return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
         }
-        origin.check_timeline(&client).await?;
-        let former = origin.former_holder(&client).await?;
-        origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
-        self.transaction.routines.origin =
-            Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
-        Ok(())
-    }
-
-    /// Makes the open transaction record the position of the session's origin, if it has written something or has an
-    /// id. Fails with 55006 if another session has taken the origin.
-    pub(crate) async fn advance_origin(&mut self) -> SqlResult<()> {
-        let Some(session_origin) = &self.transaction.routines.origin else { return Ok(()) };
-        let (origin, lsn, is_eager, holder) =
-            (session_origin.origin.clone(), session_origin.lsn, session_origin.is_eager, self.origin_holder());
-        let has_id = self.backend.xid() != 0 && !self.transaction.is_past();
-        let open = self.open(false)?;
-        let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
-        if !(is_eager || has_id || has_written || open.pending.is_some()) {
-            return Ok(());
+        "xact_setup" => access.transaction.routines.session_origin()?.lsn = lsn_of(arguments.first())?,
+        "xact_reset" => {
+            access.transaction.routines.origin.iter_mut().for_each(|session_origin| session_origin.lsn = Lsn::default())
         }
-        origin.advance(&self.txn().await?, holder, lsn).await
+        "advance" => {
+            let (origin, lsn) = (find_origin(access, name).await?, lsn_of(arguments.get(1))?);
+            let former = origin.former_holder(&client).await?;
+            let timeline_start = client.timeline_start().await?.0;
+            let set = |progress: &mut Progress| {
+                (progress.remote_lsn, progress.holder, progress.timeline_start) = (lsn.0, None, timeline_start);
+            };
+            origin.change(&client, former, set).await?;
+        }
+        _ => return Ok(lsn_datum(find_origin(access, name).await?.newest_progress(&client).await?.remote_lsn)),
     }
+    Ok(Datum::text(""))
+}
+
+/// Looks up an origin. Fails with 42704 if there is none.
+async fn find_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Origin> {
+    let found = origin::find(&access.txn().await?.at_fresh_snapshot(), name).await?;
+    found.ok_or_else(|| {
+        SqlError::new(SqlState::UNDEFINED_OBJECT, format!("replication origin \"{name}\" does not exist"))
+    })
+}
+
+async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Datum> {
+    if name.starts_with("pg_") {
+        let message = format!("replication origin name \"{name}\" is reserved");
+        return Err(SqlError::new(SqlState::RESERVED_NAME, message)
+            .with_detail("Origin names starting with \"pg_\" are reserved."));
+    }
+    access.admit_write("pg_replication_origin_create()", false)?;
+    access.gateway.check_cluster_version(&[proto::version::Feature::LogicalReplication]).await?;
+    Ok(Datum::Oid(origin::create(&access.txn().await?, name).await?.id))
+}
+
+async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
+    access.admit_write("pg_replication_origin_drop()", false)?;
+    let (origin, client) = (find_origin(access, name).await?, access.gateway.client().clone());
+    if let Some(holder) = origin.newest_progress(&client).await?.holder
+        && holder.is_alive(&client).await?
+    {
+        let message = format!("could not drop replication origin with ID {}, in use by PID {}", origin.id, holder.pid);
+        return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
+    }
+    origin::remove(&access.txn().await?, name).await
+}
+
+async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
+    let (origin, client, holder) =
+        (find_origin(access, name).await?, access.gateway.client().clone(), access.view().origin_holder());
+    if access.transaction.routines.origin.is_some() {
+        return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
+    }
+    origin.check_timeline(&client).await?;
+    let former = origin.former_holder(&client).await?;
+    origin.change(&client, former, |progress| progress.holder = Some(holder)).await?;
+    access.transaction.routines.origin = Some(Box::new(SessionOrigin { origin, lsn: Lsn::default(), is_eager: false }));
+    Ok(())
+}
+
+/// Makes the open transaction record the position of the session's origin, if it has written something or has an
+/// id. Fails with 55006 if another session has taken the origin.
+pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+    let Some(session_origin) = &access.transaction.routines.origin else { return Ok(()) };
+    let (origin, lsn, is_eager, holder) =
+        (session_origin.origin.clone(), session_origin.lsn, session_origin.is_eager, access.view().origin_holder());
+    let has_id = access.backend.xid() != 0 && !access.transaction.is_past();
+    let open = access.open(false)?;
+    let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
+    if !(is_eager || has_id || has_written || open.pending.is_some()) {
+        return Ok(());
+    }
+    origin.advance(&access.txn().await?, holder, lsn).await
 }
 
 /// Fails with 42501 unless the user may call the built-in function with this oid.

@@ -11,7 +11,12 @@ use system::{
     objects::pg_publication,
 };
 
-use crate::session::host::SessionHost;
+use super::{large_objects::current_large_objects, origins::origin_status_reader};
+use crate::session::{
+    host::SessionHost,
+    utility::event_triggers::executed_commands,
+    walsender::control_data::{control_checkpoint, control_system},
+};
 
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
@@ -19,7 +24,8 @@ impl SessionHost<'_> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             crate::session::host::nested_reads::note_observation();
             self.session.borrow_mut().transaction.note_lasting_effect();
-            return self.guard.block_on(Box::pin(self.session.borrow_mut().slots().slot_records(name, arguments)))?;
+            let mut session = self.session.borrow_mut();
+            return self.guard.block_on(Box::pin(session.transaction().slots().slot_records(name, arguments)))?;
         }
         let catalog = self.described_catalog();
         let identity = || {
@@ -41,15 +47,16 @@ impl SessionHost<'_> {
                 pg_publication::tables_of(&catalog, arguments.first().and_then(Value::as_str).unwrap_or_default())
             }
             "pg_show_replication_origin_status" => {
-                let txn = self.guard.block_on(Box::pin(self.session.borrow_mut().origin_status_reader()))??;
+                let mut session = self.session.borrow_mut();
+                let txn = self.guard.block_on(Box::pin(origin_status_reader(&mut session.transaction())))??;
                 Ok(self.guard.block_on(Box::pin(system::cluster::subscriptions::origin_status(&txn)))??.into_rows())
             }
-            "pg_control_system" => Ok(self.session.borrow().control_system()),
+            "pg_control_system" => Ok(control_system(&self.session.borrow().view())),
             "pg_control_checkpoint" => {
                 crate::session::host::nested_reads::note_observation();
-                self.guard.block_on(Box::pin(self.session.borrow_mut().control_checkpoint()))?
+                self.guard.block_on(Box::pin(control_checkpoint(&self.session.borrow().view())))?
             }
-            "pg_event_trigger_ddl_commands" => self.session.borrow().executed_commands(name),
+            "pg_event_trigger_ddl_commands" => executed_commands(&self.session.borrow().view(), name),
             "pg_event_trigger_dropped_objects" => self.session.borrow().transaction.routines.dropped_objects(name),
             _ if name.starts_with("pg_logical_slot_") => {
                 self.session.borrow_mut().transaction.note_lasting_effect();
@@ -63,7 +70,7 @@ impl SessionHost<'_> {
         if address.class != PG_LARGEOBJECT {
             return Ok(false);
         }
-        let objects = self.guard.block_on(self.session.borrow_mut().large_objects())??;
+        let objects = self.guard.block_on(current_large_objects(&mut self.session.borrow_mut().transaction()))??;
         Ok(self.guard.block_on(objects.metadata(address.oid))??.is_none())
     }
 }

@@ -15,7 +15,7 @@ use gateway::{
     backend::{Backend, XidSnapshot},
 };
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// The oid of the type `pg_snapshot`.
 pub(crate) const PG_SNAPSHOT: u32 = 5038;
@@ -47,41 +47,39 @@ impl Drop for XidAssignment<'_> {
     }
 }
 
-impl Session {
-    /// Returns the id of the open transaction, and assigns it at the first call.
-    pub(crate) async fn xid(&mut self) -> SqlResult<u64> {
-        self.txn().await?;
-        assign_xid(&self.gateway, &self.backend).await
-    }
+/// Returns the id of the open transaction, and assigns it at the first call.
+pub(crate) async fn current_xid(access: &mut TransactionAccess<'_>) -> SqlResult<u64> {
+    access.txn().await?;
+    assign_xid(access.gateway, access.backend).await
+}
 
-    /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
-    pub(crate) async fn xid_snapshot(&mut self, type_oid: u32) -> SqlResult<Datum> {
-        self.txn().await?;
-        let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
-            (None, _) => {
-                // An id that the running statement has assigned is newer than the statement's snapshot.
-                let xmax = match self.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
-                    Some(new_xid) => new_xid,
-                    None => self.gateway.config().pd.timestamp().await?.0,
-                };
-                snapshot_text(&self.gateway, &self.backend, xmax).await?
-            }
-            (Some(_), XidSnapshot::Known(text)) => text,
-            (Some(snapshot), XidSnapshot::FirstStatement) => {
-                let text = snapshot_text(&self.gateway, &self.backend, snapshot.0).await?;
-                self.backend.keep_xid_snapshot(text.clone());
-                text
-            }
-            // An earlier statement took the snapshot. Which transactions were running then is not recorded, so
-            // `pg_current_snapshot()` cannot be computed any more.
-            (Some(_), XidSnapshot::Missed) => {
-                let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
-                return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
-            }
-        };
-        let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
-        opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
-    }
+/// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. It lists the transactions of all nodes.
+pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u32) -> SqlResult<Datum> {
+    access.txn().await?;
+    let text = match (access.open(false)?.fixed_snapshot(), access.backend.xid_snapshot()) {
+        (None, _) => {
+            // An id that the running statement has assigned is newer than the statement's snapshot.
+            let xmax = match access.backend.new_xid().filter(|_| !pg::is_in_user_function()) {
+                Some(new_xid) => new_xid,
+                None => access.gateway.config().pd.timestamp().await?.0,
+            };
+            snapshot_text(access.gateway, access.backend, xmax).await?
+        }
+        (Some(_), XidSnapshot::Known(text)) => text,
+        (Some(snapshot), XidSnapshot::FirstStatement) => {
+            let text = snapshot_text(access.gateway, access.backend, snapshot.0).await?;
+            access.backend.keep_xid_snapshot(text.clone());
+            text
+        }
+        // An earlier statement took the snapshot. Which transactions were running then is not recorded, so
+        // `pg_current_snapshot()` cannot be computed any more.
+        (Some(_), XidSnapshot::Missed) => {
+            let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
+            return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
+        }
+    };
+    let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
+    opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
 }
 
 /// Asks all nodes for the transaction id of each session. A session without one reports 0.
@@ -132,7 +130,7 @@ pub(crate) fn record_outcome(gateway: &Gateway, xid: u64, committed: bool) {
     outcomes.push_back((xid, committed));
 }
 
-/// Like [`Session::xid`], for a transaction that has begun. Does not take its snapshot.
+/// Like [`current_xid`], for a transaction that has begun. Does not take its snapshot.
 pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResult<u64> {
     let current_xid = backend.xid();
     if current_xid != 0 && current_xid != PENDING_XID {

@@ -44,8 +44,8 @@ impl<'a> SessionEvaluator<'a> {
 impl Evaluator for SessionEvaluator<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut session = self.session.lock();
-        let schema_changes = session.schema_changes;
-        let depth = self.owner.map(|owner| session.enter_restricted(owner)).transpose()?;
+        let schema_changes = session.names.schema_changes;
+        let depth = self.owner.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
@@ -53,7 +53,7 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = value?;
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
-        match session.schema_changes == schema_changes {
+        match session.names.schema_changes == schema_changes {
             true => Ok(value),
             false => Err(SqlError::unsupported("a schema change by a function that another schema change calls")),
         }

@@ -97,7 +97,7 @@ impl pg::Host for SessionHost<'_> {
 
     fn transaction_start(&self) -> Option<i64> {
         (self.scope.may_commit && self.calls.has_requested.get())
-            .then(|| self.session.borrow().shared_session_snapshot().transaction_start)
+            .then(|| self.session.borrow().view().shared_session_snapshot().transaction_start)
     }
 
     fn note_random_use(&self) {
@@ -130,7 +130,7 @@ impl pg::Host for SessionHost<'_> {
             || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
         let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);
-        self.request(|session| session.enter_frame(settings, user).map(drop))
+        self.request(|session| session.settings_editor().enter_frame(settings, user).map(drop))
     }
 
     fn leave_function(&self) -> pg::Result<()> {

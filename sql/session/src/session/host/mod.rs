@@ -61,7 +61,8 @@ impl Session {
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (session_snapshot, guard, depth) = (self.shared_session_snapshot(), self.guard(), self.settings.frames());
+        let (session_snapshot, guard, depth) =
+            (self.view().shared_session_snapshot(), self.guard(), self.settings.frames());
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
@@ -103,11 +104,11 @@ impl Backend for SessionHost<'_> {
         note_observation();
         let session = self.session.borrow();
         if let SystemRelation::Table { name, .. } = &scan.relation
-            && let Some(rows) = session.session_table(name)?
+            && let Some(rows) = tables::session_table(name, &session.view(), &session.statements, &session.portals)?
         {
             return Ok(Arc::new(rows));
         }
-        let (mut snapshot, session_snapshot) = (session.snapshot(), session.shared_session_snapshot());
+        let (mut snapshot, session_snapshot) = (session.snapshot(), session.view().shared_session_snapshot());
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
             snapshot = session.transaction.routines.described_catalog(snapshot);

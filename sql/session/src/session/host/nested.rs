@@ -4,8 +4,8 @@
 use std::{cell::Cell, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
-    error::{SqlError, SqlResult, SqlState, outside},
+    analyzer_catalog,
+    error::{SqlResult, outside},
 };
 use executor::{
     execution::Demand,
@@ -27,13 +27,9 @@ use crate::{
     session::{
         Session,
         query::{QueryOptions, RunningQuery},
+        transaction::savepoint::block_name,
     },
 };
-
-/// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
-fn block_name(position: usize) -> String {
-    format!("\0{position}")
-}
 
 /// What the session keeps for a statement of a function.
 struct NestedPlans {
@@ -129,11 +125,8 @@ impl StatementHost for SessionHost<'_> {
             loop {
                 session.open(false)?;
                 let catalog = session.snapshot();
-                if thread::block_on(session.try_lock_tables(
-                    &analyzer_catalog::table_locks(text, &catalog),
-                    &catalog,
-                    text,
-                ))?? {
+                let locks = analyzer_catalog::table_locks(text, &catalog);
+                if thread::block_on(session.transaction().try_lock_tables(&locks, &catalog, text))?? {
                     return Ok(analyzer_catalog::needed_by(text, &catalog));
                 }
             }
@@ -154,7 +147,7 @@ impl StatementHost for SessionHost<'_> {
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
         let query = self.cached_query(statement)?;
-        self.query_request(query, |session| session.lock_query(query))
+        self.query_request(query, |session| session.transaction().lock_query(query))
     }
 
     fn execute(
@@ -238,7 +231,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
-        let prepared = self.request(|session| session.prepared_statement(name))?;
+        let prepared = self.request(|session| session.preparer().prepared_statement(name))?;
         Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
     }
 
@@ -342,71 +335,5 @@ impl StatementHost for SessionHost<'_> {
 
     fn pin_cursor(&self, name: &str, is_pinned: bool) {
         self.session.borrow_mut().portals.pin_cursor(name, is_pinned);
-    }
-}
-
-impl Session {
-    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
-    ///
-    /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
-    /// of those transactions gets a savepoint too.
-    async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
-        let position = self.open(false)?.savepoints.len();
-        self.place_savepoint(block_name(position)).await?;
-        let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
-        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
-            savepoint.fills = fills;
-        }
-        Ok(position)
-    }
-
-    async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
-        let fills = self.open(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
-        for (txn, place) in fills.unwrap_or_default() {
-            txn.roll_back_to(&place).await?;
-        }
-        self.return_to_savepoint(&block_name(position)).await
-    }
-
-    /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
-    /// enclosing statement is still writing to, because it would miss that statement's rows.
-    async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
-        let count = self.run_utility(text).await;
-        self.outbox.order_notices(earlier, &self.backend);
-        let count = count?;
-        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
-            let table = catalog.tables().find(|table| table.storage_id == storage_id);
-            table.map(|table| table.indexes.len() + table.expression_indexes.len())
-        };
-        match self
-            .transaction
-            .fills
-            .tables()
-            .iter()
-            .all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id))
-        {
-            true => Ok(count),
-            false => {
-                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
-            }
-        }
-    }
-
-    /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
-    async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        if self.settings.frames() > 0 {
-            return Err(invalid_termination().into());
-        }
-        if !self.open(false)?.savepoints.is_empty() {
-            let message =
-                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
-            return Err(SqlError::new(SqlState("2D000"), message));
-        }
-        self.transaction.check_schema_current(&self.catalog)?;
-        self.hold_cursors().await?;
-        self.transaction.note_lasting_effect();
-        self.end_transaction(commit, chain).await?;
-        self.open(false).map(drop)
     }
 }

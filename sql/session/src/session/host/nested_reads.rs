@@ -98,7 +98,7 @@ impl SessionHost<'_> {
         {
             return Ok(shared.reader.clone());
         }
-        let (reader, _) = self.guard.block_on(session.reader())??;
+        let (reader, _) = self.guard.block_on(session.transaction().reader())??;
         let (expires, observations) = (now + SHARING_TIME, OBSERVATIONS.get());
         let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
         self.reads.shared.replace(Some(Box::new(shared)));

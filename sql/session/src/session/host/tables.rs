@@ -22,7 +22,7 @@ use pg::Value;
 use system::access::privileges;
 
 use crate::session::{
-    Session,
+    SessionView,
     protocol::{portal::HoldState, portals::Portals, prepared_statements::PreparedStatements},
     settings::{
         Settings,
@@ -85,20 +85,23 @@ impl PreparedSource {
     }
 }
 
-impl Session {
-    /// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
-    pub(crate) fn session_table(&self, name: &str) -> SqlResult<Option<SystemTable>> {
-        Ok(Some(match name {
-            "pg_settings" => pg_settings(&self.settings_with_modes()?),
-            "pg_prepared_statements" => pg_prepared_statements(&self.statements),
-            "pg_hba_file_rules" => {
-                pg_hba_file_rules(&login::rules_in_force(self.snapshot().roles(), self.gateway.is_trusting())?)
-            }
-            "pg_file_settings" => pg_file_settings(self.snapshot().roles()),
-            "pg_cursors" => pg_cursors(&self.portals),
-            _ => return Ok(None),
-        }))
-    }
+/// Returns the rows of a system view that the session itself fills, such as `pg_settings`; `None` for any other.
+pub(super) fn session_table(
+    name: &str,
+    view: &SessionView<'_>,
+    statements: &PreparedStatements,
+    portals: &Portals,
+) -> SqlResult<Option<SystemTable>> {
+    Ok(Some(match name {
+        "pg_settings" => pg_settings(&view.settings_with_modes()?),
+        "pg_prepared_statements" => pg_prepared_statements(statements),
+        "pg_hba_file_rules" => {
+            pg_hba_file_rules(&login::rules_in_force(view.snapshot().roles(), view.gateway.is_trusting())?)
+        }
+        "pg_file_settings" => pg_file_settings(view.snapshot().roles()),
+        "pg_cursors" => pg_cursors(portals),
+        _ => return Ok(None),
+    }))
 }
 
 /// Builds `pg_file_settings` from the values of ALTER SYSTEM, which are in no file.

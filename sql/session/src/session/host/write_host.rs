@@ -26,7 +26,11 @@ use table::{
 };
 
 use super::SessionHost;
-use crate::session::{Session, query::QueryOptions};
+use crate::session::{
+    TransactionAccess,
+    copy::staging::{begin_load, end_load},
+    query::QueryOptions,
+};
 
 /// When a statement's functions run INSERTs, this many check uniqueness immediately. Later ones batch their checks for
 /// speed, so their errors may not name the function.
@@ -78,13 +82,13 @@ impl WriteBackend for SessionHost<'_> {
             && session.transaction.enter_fence(tables, &session.snapshot(), false, &session.catalog)?
                 != FenceOutcome::Yes
         {
-            thread::block_on(Box::pin(session.lock_more_tables(tables, sql)))??;
+            thread::block_on(Box::pin(session.transaction().lock_more_tables(tables, sql)))??;
         }
-        session.constraint_state(sql)
+        session.transaction().constraint_state(sql)
     }
 
     fn settings(&self) -> FormatSettings {
-        self.session.borrow().timed_settings()
+        self.session.borrow().view().timed_settings()
     }
 
     fn next_row_id(&self) -> SqlResult<i64> {
@@ -97,10 +101,10 @@ impl WriteBackend for SessionHost<'_> {
         super::nested_reads::note_observation();
         let mut session = self.session.borrow_mut();
         let depth = session.settings.frames();
-        session.enter_frame(&[], Some(statement.owner))?;
+        session.settings_editor().enter_frame(&[], Some(statement.owner))?;
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
-        for query in session.locked_action(&statement)? {
+        for query in locked_action(&mut session.transaction(), &statement)? {
             let scope = self.scope.call.of_foreign_key_action();
             let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
             let mut running = session.start_query(&query, parameters.clone(), options)?;
@@ -119,64 +123,60 @@ impl WriteBackend for SessionHost<'_> {
         if session.transaction.active_queries.len() > 1 {
             return Ok(None);
         }
-        self.guard.block_on(Box::pin(session.begin_load(table, may_stage)))?
+        self.guard.block_on(Box::pin(begin_load(&mut session.transaction(), table, may_stage)))?
     }
 
     fn end_load(&self, writer: BulkWriter) -> SqlResult<()> {
-        self.guard.block_on(Box::pin(self.session.borrow_mut().end_load(writer)))?
+        self.guard.block_on(Box::pin(end_load(&mut self.session.borrow_mut().transaction(), writer)))?
     }
 }
 
-impl Session {
-    /// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
-    /// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
-    fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
-        let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
-        let is_same_action =
-            |cached: &Arc<CachedQuery>| *cached.text() == action.text && cached.statement().parameters() == types;
-        loop {
-            if let Some(cached) =
-                ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
-                && self.lock_query(&cached)?
-            {
-                return Ok(vec![cached]);
+/// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
+/// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
+fn locked_action(access: &mut TransactionAccess<'_>, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
+    let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
+    let is_same_action =
+        |cached: &Arc<CachedQuery>| *cached.text() == action.text && cached.statement().parameters() == types;
+    loop {
+        if let Some(cached) =
+            ACTIONS.with_borrow(|actions| actions.iter().find(|cached| is_same_action(cached)).cloned())
+            && access.lock_query(&cached)?
+        {
+            return Ok(vec![cached]);
+        }
+        let catalog = access.snapshot();
+        // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
+        // Ignore the caller's search path too, which could substitute other operators.
+        let parameter_types =
+            types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
+        let schemas =
+            parameter_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
+        let session_snapshot =
+            pg::SessionSnapshot { user: pg::User::default(), schemas, ..access.view().session_snapshot() };
+        let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
+        let names = analyzer_catalog::of(&action.text, &catalog)?;
+        // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
+        if catalog.has_rules(action.child)
+            && let as_owner =
+                (pg::SessionSnapshot { schemas: session_snapshot.schemas.clone(), ..access.view().session_snapshot() })
+            && let Some((products, ..)) =
+                pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
+        {
+            let queries = rule_products(action, products, &catalog)?;
+            if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && access.lock_query(query)?))? {
+                return Ok(queries);
             }
-            let catalog = self.snapshot();
-            // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
-            // Ignore the caller's search path too, which could substitute other operators.
-            let parameter_types =
-                types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
-            let schemas = parameter_types
-                .filter(|object| object.extension.is_some())
-                .map(|object| object.schema.clone())
-                .collect();
-            let session_snapshot =
-                pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.session_snapshot() };
-            let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
-            let names = analyzer_catalog::of(&action.text, &catalog)?;
-            // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
-            if catalog.has_rules(action.child)
-                && let as_owner =
-                    (pg::SessionSnapshot { schemas: session_snapshot.schemas.clone(), ..self.session_snapshot() })
-                && let Some((products, ..)) =
-                    pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
-            {
-                let queries = rule_products(action, products, &catalog)?;
-                if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && self.lock_query(query)?))? {
-                    return Ok(queries);
-                }
-                continue;
-            }
-            let statement = pg::Statement::new(&parsed, names, &types, false, &session_snapshot)?;
-            let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
-            ACTIONS.with_borrow_mut(|actions| {
-                actions.retain(|cached| !is_same_action(cached));
-                actions.truncate(MAX_ACTIONS - 1);
-                actions.insert(0, Arc::clone(&query));
-            });
-            if self.lock_query(&query)? {
-                return Ok(vec![query]);
-            }
+            continue;
+        }
+        let statement = pg::Statement::new(&parsed, names, &types, false, &session_snapshot)?;
+        let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
+        ACTIONS.with_borrow_mut(|actions| {
+            actions.retain(|cached| !is_same_action(cached));
+            actions.truncate(MAX_ACTIONS - 1);
+            actions.insert(0, Arc::clone(&query));
+        });
+        if access.lock_query(&query)? {
+            return Ok(vec![query]);
         }
     }
 }

@@ -77,46 +77,45 @@ impl Batch {
         self.pause = (self.pause * 2).min(MAX_PAUSE);
         self.queue = Some(Box::new(Queue::of(self.statements.clone())));
     }
-}
 
-impl Session {
-    pub(crate) async fn next_of_batch(&mut self, mut batch: Box<Batch>) -> SqlResult<Option<Step>> {
-        let checkpoint = self.checkpoint();
-        while matches!(batch.stage, Stage::Buffering) {
-            let Some(queue) = batch.queue.take() else { return Ok(None) };
-            match self.next_of_queue(queue).await {
+    /// Returns the next protocol response of the message; `None` after the last one.
+    pub(crate) async fn next_step(mut self: Box<Self>, session: &mut Session) -> SqlResult<Option<Step>> {
+        let checkpoint = session.checkpoint();
+        while matches!(self.stage, Stage::Buffering) {
+            let Some(queue) = self.queue.take() else { return Ok(None) };
+            match session.next_of_queue(queue).await {
                 Ok(Some(step)) => {
-                    if let ActiveWork::Simple(queue) = std::mem::replace(&mut self.active, ActiveWork::Nothing) {
-                        batch.queue = Some(queue);
+                    if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
+                        self.queue = Some(queue);
                     }
-                    batch.buffer(step);
+                    self.buffer(step);
                 }
-                Ok(None) => batch.stage = Stage::Ended(Ok(())),
-                Err(error) if self.transaction.may_retry(&error) && batch.retries < MAX_RETRIES => {
-                    self.gateway.count_retry();
-                    self.end_implicit();
-                    self.rewind(&checkpoint);
-                    let (clock, pause) = (Arc::clone(&self.gateway.config().clock), batch.pause);
-                    let paused = guarded(self, async {
+                Ok(None) => self.stage = Stage::Ended(Ok(())),
+                Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
+                    session.gateway.count_retry();
+                    session.end_implicit();
+                    session.rewind(&checkpoint);
+                    let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.pause);
+                    let paused = guarded(session, async {
                         clock.sleep(pause).await;
                         Ok(())
                     });
                     match paused.await {
-                        Ok(()) => batch.restart(),
-                        Err(error) => batch.stage = Stage::Ended(Err(error)),
+                        Ok(()) => self.restart(),
+                        Err(error) => self.stage = Stage::Ended(Err(error)),
                     }
                 }
-                Err(error) => batch.stage = Stage::Ended(Err(error)),
+                Err(error) => self.stage = Stage::Ended(Err(error)),
             }
         }
-        match (batch.buffered.pop_front(), &mut batch.stage) {
+        match (self.buffered.pop_front(), &mut self.stage) {
             (Some(step), _) => {
-                self.active = ActiveWork::Batch(batch);
+                session.active = ActiveWork::Batch(self);
                 Ok(Some(step))
             }
             (None, Stage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
-            (None, _) => match batch.queue {
-                Some(queue) => self.next_of_queue(queue).await,
+            (None, _) => match self.queue {
+                Some(queue) => session.next_of_queue(queue).await,
                 None => Ok(None),
             },
         }

@@ -4,28 +4,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, Format, PgType, binary, text, values},
+    types::{Datum, Format, binary, text},
 };
-use syntax::Command;
 
-use super::portal::{Portal, PreparedStatement, Progress, Source, Tag, no_portal};
+use super::portal::{Portal, Progress, Source, Tag, no_portal};
 use crate::{
     field::Field,
-    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
-    session::{
-        ActiveWork, Session, StatementDescription, Step, TransactionStatus,
-        host::tables::PreparedSource,
-        utility::{self, ClassifiedStatement},
-    },
+    plan::PlanKind,
+    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::PreparedSource},
 };
 
 impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let outcome = self.prepare(sql, param_oids).and_then(|prepared| {
+        let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
             self.statements.add(name, prepared, || PreparedSource::new(sql, false, &self.gateway))
         });
         self.abort_on_error(outcome)
@@ -45,88 +39,9 @@ impl Session {
         result
     }
 
-    fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
-        let type_of = |oid: &u32| {
-            PgType::from_oid(*oid)
-                .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
-        };
-        let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
-        let catalog = self.snapshot();
-        if self.transaction.check().is_ok()
-            && let Some((plan, command, analysis)) =
-                self.node.planner.find_text(sql, &declared, self.settings.cache_scope(&catalog))
-        {
-            let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-            return Ok(PreparedStatement {
-                command,
-                declared,
-                analysis: Some(analysis),
-                ..PreparedStatement::new(sql.to_owned(), plan)
-            });
-        }
-        if syntax::split(sql).len() > 1 {
-            return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
-        }
-        let prepared = self.prepare_classified(
-            sql.to_owned(),
-            utility::classify(sql, &self.backend.database.name)?,
-            declared.clone(),
-        )?;
-        if let Some(analysis) = &prepared.analysis {
-            let scope = self.settings.cache_scope(&analysis.catalog);
-            self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
-        }
-        Ok(prepared)
-    }
-
-    /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
-    pub(crate) fn prepare_classified(
-        &mut self,
-        sql: String,
-        classified: ClassifiedStatement,
-        declared: Vec<PgType>,
-    ) -> SqlResult<PreparedStatement> {
-        self.rebase();
-        let utility = match classified {
-            ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
-            ClassifiedStatement::Utility(utility) => utility,
-        };
-        self.transaction.check()?;
-        let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
-        Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
-    }
-
-    pub(crate) fn prepare_command(
-        &mut self,
-        sql: String,
-        command: Command,
-        declared: Vec<PgType>,
-    ) -> SqlResult<PreparedStatement> {
-        let catalog = self.snapshot();
-        let session_snapshot = self.session_snapshot_in(Arc::clone(&catalog));
-        let plan = self.node.planner.plan(
-            &sql,
-            &command,
-            &catalog,
-            PlanOptions { declared: &declared, session_snapshot: &session_snapshot },
-        );
-        // In a failed transaction, 25P02 takes precedence over any planning error.
-        if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
-            self.transaction.check()?;
-        }
-        let mut plan = plan?;
-        if let Some(fields) = self.result_fields(&command) {
-            plan.fields = Some(fields);
-        }
-        // Treat the inferred parameter types as declared, so that replanning keeps them.
-        let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, session_snapshot })));
-        Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
-    }
-
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
-        let described = self.prepared_statement(name).map(|prepared| StatementDescription {
+        let described = self.preparer().prepared_statement(name).map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
         });
@@ -161,11 +76,11 @@ impl Session {
         };
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
-            self.log_statement(&portal);
+            self.log().statement(&portal);
             (portal.is_paged, portal.starts_at_bind) = (true, true);
             portal.progress = Progress::Running(Box::new(self.start_portal(&mut portal, false).await?));
         } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
-            let locked = self.lock_named_tables(&portal.prepared).await;
+            let locked = self.transaction().lock_named_tables(&portal.prepared).await;
             self.abort_on_error(locked)?;
         }
         self.portals.insert(name.to_owned(), portal);
@@ -179,7 +94,7 @@ impl Session {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<Portal> {
-        let prepared = self.prepared_statement(statement)?;
+        let prepared = self.preparer().prepared_statement(statement)?;
         if !prepared.plan.ends_transaction() {
             self.transaction.check()?;
         }
@@ -207,7 +122,7 @@ impl Session {
                 format!("bind message has {} result formats but query has {width} columns", result_formats.len()),
             ));
         }
-        self.settings.format.now_us = self.now_us();
+        self.settings.format.now_us = self.view().now_us();
         let mut values = Vec::with_capacity(params.len());
         for (at, (param, pg_type)) in params.into_iter().zip(types).enumerate() {
             let format = match param_formats {
@@ -219,7 +134,7 @@ impl Session {
             values.push(match (param.transpose()?, format) {
                 (None, _) => Datum::Null,
                 (Some(bytes), Format::Text) if pg_type.is_named() => {
-                    self.resolve_object_name(text::checked_text(&bytes)?.as_str(), *pg_type)?
+                    self.view().resolve_object_name(text::checked_text(&bytes)?.as_str(), *pg_type)?
                 }
                 (Some(bytes), Format::Text) => text::parse(&bytes, pg_type.plain(), &self.settings.format)?,
                 (Some(bytes), Format::Binary) => {
@@ -228,12 +143,6 @@ impl Session {
             });
         }
         Ok(Portal { formats: result_formats.to_vec(), ..Portal::new(prepared, values) })
-    }
-
-    /// Resolves an object's name to a value of `regclass` or another OID alias type.
-    pub(crate) fn resolve_object_name(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
-        let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
-        values::datum(names.input(pg_type.oid(), text, &self.session_snapshot())?, pg_type.plain())
     }
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
@@ -261,7 +170,7 @@ impl Session {
             return Err(no_portal(portal));
         };
         if matches!(taken.progress, Progress::New) {
-            self.log_statement(&taken);
+            self.log().statement(&taken);
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.

@@ -10,6 +10,7 @@ pub(super) mod output;
 pub(super) mod portal;
 pub(super) mod portals;
 pub(super) mod prepared_statements;
+mod preparer;
 mod revalidate;
 pub(super) mod simple;
 mod statement_log;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, FenceOutcome,
     error::{SqlError, SqlResult, SqlState},
     snapshot::SearchPathAndRole,
 };
@@ -17,7 +17,7 @@ use super::portal::{Portal, PreparedStatement, no_statement};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, QueryStatement, StatementPlan},
-    session::Session,
+    session::Preparer,
 };
 
 /// Returns `catalog` as seen with the search path that was in effect at the portal's Bind or DECLARE.
@@ -45,7 +45,7 @@ fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> O
     pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, session_snapshot).ok()?
 }
 
-impl Session {
+impl Preparer<'_> {
     /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
     /// Fails with 26000 if there is none.
     pub(crate) fn prepared_statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
@@ -53,15 +53,15 @@ impl Session {
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
         }
-        let snapshot = self.snapshot();
+        let snapshot = self.access.snapshot();
         match &prepared.analysis {
             Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
-            _ => self.transaction.check().and_then(|()| self.replan(&prepared, snapshot)),
+            _ => self.access.transaction.check().and_then(|()| self.replan(&prepared, snapshot)),
         }
     }
 
     /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
-    pub(crate) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         if portal.plan.is_valid(snapshot) {
             return Ok(());
         }
@@ -78,23 +78,19 @@ impl Session {
     /// - the plan's index is newer than the transaction's snapshot,
     /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite, or
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
-    pub(crate) fn fit_key_plan_to_snapshot(
-        &mut self,
-        portal: &mut Portal,
-        catalog: &Arc<CatalogSnapshot>,
-    ) -> SqlResult<()> {
+    fn fit_key_plan_to_snapshot(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
         if portal.starts_at_bind {
             return self.replace_key_plan(portal, catalog, None);
         }
-        let Some(open) = self.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let Some(open) = self.access.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
             return Ok(());
         };
         let table = &plan.target().table;
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
-        match is_newer || self.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
+        match is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
             true => self.replace_key_plan(portal, catalog, None),
             false => Ok(()),
         }
@@ -112,7 +108,7 @@ impl Session {
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
         let options = PlanOptions {
             declared: &prepared.declared,
-            session_snapshot: &self.session_snapshot_in(Arc::clone(&catalog)),
+            session_snapshot: &self.access.view().session_snapshot_in(Arc::clone(&catalog)),
         };
         let plan = self.node.planner.analyze(sql, &catalog, options, refusal)?;
         portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
@@ -125,8 +121,8 @@ impl Session {
 
     /// Replans a simple-protocol statement that was found in the cache by its text without literals.
     fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
-        let (sql, options) =
-            (&portal.prepared.sql, PlanOptions { declared: &[], session_snapshot: &self.session_snapshot() });
+        let sql = &portal.prepared.sql;
+        let options = PlanOptions { declared: &[], session_snapshot: &self.access.view().session_snapshot() };
         portal.plan = Arc::new(self.node.planner.plan(sql, &parse_one(sql)?, snapshot, options)?);
         portal.params.clear();
         Ok(())
@@ -139,7 +135,7 @@ impl Session {
         prepared: &Arc<PreparedStatement>,
         snapshot: Arc<CatalogSnapshot>,
     ) -> SqlResult<Arc<PreparedStatement>> {
-        let (used, now) = (prepared.plan.dependencies(), self.session_snapshot_in(Arc::clone(&snapshot)));
+        let (used, now) = (prepared.plan.dependencies(), self.access.view().session_snapshot_in(Arc::clone(&snapshot)));
         let renamed = with_renamed_labels(prepared, &snapshot);
         let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
         let valid = prepared.analysis.clone().filter(is_valid);
@@ -162,5 +158,23 @@ impl Session {
             Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
         self.statements.replace(prepared, &replanned);
         Ok(replanned)
+    }
+
+    /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
+    /// and the outcome.
+    pub(crate) fn revalidate_and_lock(
+        &mut self,
+        portal: &mut Portal,
+    ) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
+        let catalog = self.access.snapshot();
+        self.revalidate(portal, &catalog)?;
+        self.fit_key_plan_to_snapshot(portal, &catalog)?;
+        portal.plan.check_privileges()?;
+        if let PlanKind::Key(plan) = &portal.plan.kind {
+            plan.target().table.check_populated()?;
+        }
+        let past = portal.plan.as_of.is_some() || self.access.transaction.is_past();
+        let entered = self.access.transaction.enter_fence(portal.plan.locks(), &catalog, past, self.access.catalog)?;
+        Ok((catalog, entered))
     }
 }

@@ -58,7 +58,7 @@ impl Queue {
 }
 
 /// A statement without the blanks around it and the semicolons at its end.
-fn trimmed(sql: &str) -> &str {
+pub(super) fn trim_statement(sql: &str) -> &str {
     sql.trim_ascii_start().trim_end_matches(|letter: char| letter == ';' || letter.is_ascii_whitespace())
 }
 
@@ -68,7 +68,7 @@ impl Session {
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
         self.portals.remove("");
-        if let Some(portal) = self.cached_portal(sql) {
+        if let Some(portal) = self.preparer().cached_portal(sql) {
             let queue = Queue {
                 unstarted: VecDeque::new(),
                 single: true,
@@ -95,26 +95,6 @@ impl Session {
         Ok(())
     }
 
-    /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
-    /// Only texts with a single statement are cached.
-    fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
-        self.transaction.check().ok()?;
-        let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), &self.node.planner);
-        let scope = self.settings.cache_scope(&catalog);
-        let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
-            let (plan, ..) = planner.find_text(sql, &[], scope)?;
-            plan.param_types.is_empty().then_some((plan, Vec::new()))
-        })?;
-        Some(Portal::new(
-            Arc::new(PreparedStatement {
-                unparsed: true,
-                simple: true,
-                ..PreparedStatement::new(sql.to_owned(), plan)
-            }),
-            params,
-        ))
-    }
-
     pub(crate) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
         queue.failure.take().map_or(Ok(()), Err)?;
         loop {
@@ -131,7 +111,7 @@ impl Session {
                 }
             };
             if matches!(portal.progress, Progress::New) {
-                self.log_statement(&portal);
+                self.log().statement(&portal);
                 let running = match self.start_portal(&mut portal, queue.single).await {
                     Err(error)
                         if portal.is_streaming
@@ -185,7 +165,7 @@ impl Session {
             ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
         };
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
-        let planned = checked.and_then(|()| self.prepare_classified(sql, classified, Vec::new()));
+        let planned = checked.and_then(|()| self.preparer().prepare_classified(sql, classified, Vec::new()));
         let prepared = match planned {
             Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
             Err(error) => {
@@ -195,7 +175,7 @@ impl Session {
         };
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.single) {
             let (sql, planner, scope) =
-                (trimmed(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
+                (trim_statement(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
             planner.offer_shape(sql, &prepared.plan, analysis, scope);
             planner.offer_text(sql, &prepared.command, &[], &prepared.plan, analysis, scope);
         }

@@ -11,30 +11,21 @@ use syntax::split;
 
 use super::portal::Portal;
 use crate::session::{
-    Session,
+    SessionLog,
     settings::{Settings, log_settings::LogClass},
 };
 
 /// Logs a line with the fields that identify the session.
 macro_rules! sql_log {
-    ($session:expr, $($fields:tt)+) => {{
-        let backend = &$session.backend;
+    ($log:expr, $($fields:tt)+) => {{
+        let backend = $log.backend;
         tracing::info!(target: SQL_LOG, pid = backend.pid, user = backend.user, database = backend.database.name, $($fields)+)
     }};
 }
 
-impl Session {
-    /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
-    pub(crate) fn reload_system_settings(&mut self) {
-        if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
-            self.outbox.add_parameter_changes(changes);
-            // The search path may have changed.
-            self.schema_changes += 1;
-        }
-    }
-
+impl SessionLog<'_> {
     /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".
-    pub fn log_connection(&self, client: &str, transport: &str) {
+    pub fn connection(&self, client: &str, transport: &str) {
         if self.settings.is_on("log_connections") {
             let application_name = self.settings.show("application_name").unwrap_or_default();
             sql_log!(self, client, transport, application_name, "connection authorized");
@@ -42,7 +33,7 @@ impl Session {
     }
 
     /// Logs the end of the session for `log_disconnections`.
-    pub(crate) fn log_disconnection(&self) {
+    pub(crate) fn disconnection(&self) {
         if self.settings.is_on("log_disconnections") {
             let session_ms = self.gateway.now_us().saturating_sub(self.backend.started_us) / 1000;
             sql_log!(self, session_ms, "disconnection");
@@ -50,7 +41,7 @@ impl Session {
     }
 
     /// Logs a replication command for `log_replication_commands`.
-    pub(crate) fn log_replication_command(&self, command: &str) {
+    pub(crate) fn replication_command(&self, command: &str) {
         if self.settings.is_on("log_replication_commands") {
             sql_log!(self, command, "received replication command");
         }
@@ -67,11 +58,11 @@ impl Session {
     }
 
     /// Logs a client's statement before it starts, if `log_statement` covers it.
-    pub(crate) fn log_statement(&self, portal: &Portal) {
+    pub(crate) fn statement(&self, portal: &Portal) {
         let setting = self.settings.typed.log.statement;
         if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
             let (statement, parameters) =
-                (pg::without_passwords(&portal.prepared.sql).trim(), logged_parameters(&self.settings, portal));
+                (pg::without_passwords(&portal.prepared.sql).trim(), logged_parameters(self.settings, portal));
             let prepare = self.statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
         }
@@ -81,7 +72,7 @@ impl Session {
     /// slow, or if it failed while `log_statement` is on.
     ///
     /// `portal` is the portal name of an Execute message.
-    pub fn log_duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
+    pub fn duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
         let settings = &self.settings.typed.log;
         let duration_ms = elapsed.as_micros() as f64 / 1000.0;
         let is_slow = settings.min_duration.is_some_and(|limit| elapsed >= limit);
@@ -94,7 +85,7 @@ impl Session {
         let query = self.backend.current_query();
         let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
         let statement = Vec::from_iter(statements).join("; ");
-        let parameters = portal.and_then(|name| logged_parameters(&self.settings, self.portals.get(name)?));
+        let parameters = portal.and_then(|name| logged_parameters(self.settings, self.portals.get(name)?));
         match error {
             Some(error) => {
                 sql_log!(self, duration_ms, sqlstate = error.sqlstate.0, statement, parameters, "statement failed")

@@ -14,7 +14,7 @@ use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTabl
 use syntax::{Command, parse_one};
 
 use crate::session::{
-    Session,
+    Preparer, Session, TransactionAccess,
     protocol::portal::{Portal, RunningStatement},
     utility::command::SchemaStatement,
 };
@@ -41,7 +41,7 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.open(false)?;
-            self.admit_write("CREATE TABLE AS", false)?;
+            self.transaction().admit_write("CREATE TABLE AS", false)?;
             let (create, types, params) = self.resolve_execute(create, types, params).await?;
             let outcome = self.make_and_fill(&create, &types, &params, false).await?;
             if single {
@@ -65,40 +65,15 @@ impl Session {
         let Some(name) = self.create_result_table(create, types, is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
-        let lifted = self.lift_privileges(&name)?;
+        let lifted = lift_privileges(&mut self.transaction(), &name)?;
         let outcome = match create.with_data {
             true => CreateAsOutcome::Filled(
                 self.fill_table(create.insert_statement(&name.to_string())?, types, params).await?.inserted()?,
             ),
             false => CreateAsOutcome::Empty,
         };
-        self.set_protection(lifted)?;
+        set_protection(&mut self.transaction(), lifted)?;
         self.finish_result_table(create, name, is_view).await.map(|()| outcome)
-    }
-
-    /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
-    /// if that had to be changed, for [`Session::set_protection`].
-    pub(crate) fn lift_privileges(&mut self, name: &RelationName) -> SqlResult<Option<(Securable, Protection)>> {
-        const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE;
-        let catalog = self.snapshot();
-        let table = Securable::table(catalog.relation(name)?);
-        let protection = Protection::clone(&catalog.protection(&table));
-        if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
-            return Ok(None);
-        }
-        self.set_protection(Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
-        Ok(Some((table, protection)))
-    }
-
-    /// Replaces the protection of a table that the transaction has already changed.
-    pub(crate) fn set_protection(&mut self, change: Option<(Securable, Protection)>) -> SqlResult<()> {
-        if let Some((table, protection)) = change
-            && let Some(pending) = &mut self.open(false)?.pending
-        {
-            Arc::make_mut(pending).protect(&table, protection);
-            self.schema_changes += 1;
-        }
-        Ok(())
     }
 
     /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
@@ -127,8 +102,9 @@ impl Session {
         types: &[PgType],
         is_view: bool,
     ) -> SqlResult<Option<RelationName>> {
-        let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
-        let ((mut name, exists), final_name) = (self.new_relation(&table)?, &create.table.name.name);
+        let mut table =
+            CreateTable { columns: result_columns(&mut self.preparer(), create, types)?, ..create.table.clone() };
+        let ((mut name, exists), final_name) = (self.view().new_relation(&table)?, &create.table.name.name);
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
         // scratch name until the table is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, final_name.clone())).is_ok();
@@ -141,7 +117,7 @@ impl Session {
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
         let is_created = self.outbox.notice_count() == notices;
         if is_created && (is_view || may_hide) {
-            Box::pin(self.postpone_recording(&name)).await?;
+            Box::pin(self.transaction().postpone_recording(&name)).await?;
         }
         Ok(is_created.then_some(name))
     }
@@ -167,42 +143,9 @@ impl Session {
             let actions = vec![AlterAction::Rename(final_name.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
-            Box::pin(self.resume_recording(table)).await?;
+            Box::pin(self.transaction().resume_recording(table)).await?;
         }
         Ok(())
-    }
-
-    /// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
-    fn result_columns(&mut self, create: &CreateTableAs, types: &[PgType]) -> SqlResult<Vec<ColumnDefinition>> {
-        let query = parse_one(&create.query)
-            .and_then(|query| self.prepare_command(create.query.clone(), query, types.to_vec()));
-        let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
-        let collations =
-            ddl::table::collation::of_result(&self.snapshot(), (&create.query, types), &self.session_snapshot())?;
-        let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
-        if create.columns.len() > fields.len() {
-            return Err(SqlError::syntax("too many column names were specified"));
-        }
-        let analysed = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
-        let column = |(at, field): (usize, &crate::field::Field)| {
-            let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
-            let column_type = match field.column_type.pg_type {
-                PgType::Unknown => PgType::Text.plain(),
-                // The client sees a table's row type as `record`, unless a column has that type already.
-                _ if let Some(oid) = analysed.get(at).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
-                    PgType::Other(*oid).plain()
-                }
-                _ => field.column_type,
-            };
-            let collation = collations.get(at).cloned().flatten();
-            ColumnDefinition {
-                name,
-                type_name: Some(type_name::of(column_type)),
-                collation,
-                ..ColumnDefinition::default()
-            }
-        };
-        Ok(fields.iter().enumerate().map(column).collect())
     }
 
     /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement.
@@ -212,8 +155,72 @@ impl Session {
         types: &[PgType],
         params: &[Datum],
     ) -> SqlResult<RunningStatement> {
-        let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
+        let prepared = self.preparer().prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
         self.start_portal(&mut portal, false).await
     }
+}
+
+/// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
+/// if that had to be changed, for [`set_protection`].
+pub(crate) fn lift_privileges(
+    access: &mut TransactionAccess<'_>,
+    name: &RelationName,
+) -> SqlResult<Option<(Securable, Protection)>> {
+    const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE;
+    let catalog = access.snapshot();
+    let table = Securable::table(catalog.relation(name)?);
+    let protection = Protection::clone(&catalog.protection(&table));
+    if catalog.held(protection.owner, &table).privileges & NEEDED == NEEDED {
+        return Ok(None);
+    }
+    set_protection(access, Some((table.clone(), Protection { acl: None, ..protection.clone() })))?;
+    Ok(Some((table, protection)))
+}
+
+/// Replaces the protection of a table that the transaction has already changed.
+pub(crate) fn set_protection(
+    access: &mut TransactionAccess<'_>,
+    change: Option<(Securable, Protection)>,
+) -> SqlResult<()> {
+    if let Some((table, protection)) = change
+        && let Some(pending) = &mut access.open(false)?.pending
+    {
+        Arc::make_mut(pending).protect(&table, protection);
+        access.names.schema_changes += 1;
+    }
+    Ok(())
+}
+
+/// Derives the new table's column definitions from the query's result. `types` are the query's parameter types.
+fn result_columns(
+    preparer: &mut Preparer<'_>,
+    create: &CreateTableAs,
+    types: &[PgType],
+) -> SqlResult<Vec<ColumnDefinition>> {
+    let query = parse_one(&create.query)
+        .and_then(|query| preparer.prepare_command(create.query.clone(), query, types.to_vec()));
+    let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
+    let view = preparer.access.view();
+    let collations =
+        ddl::table::collation::of_result(&view.snapshot(), (&create.query, types), &view.session_snapshot())?;
+    let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
+    if create.columns.len() > fields.len() {
+        return Err(SqlError::syntax("too many column names were specified"));
+    }
+    let analysed = query.plan.queries().last().map_or(&[][..], |query| &query.column_types[..]);
+    let column = |(at, field): (usize, &crate::field::Field)| {
+        let name = create.columns.get(at).cloned().unwrap_or_else(|| field.name.to_string());
+        let column_type = match field.column_type.pg_type {
+            PgType::Unknown => PgType::Text.plain(),
+            // The client sees a table's row type as `record`, unless a column has that type already.
+            _ if let Some(oid) = analysed.get(at).filter(|oid| pg::oids::table_of_type(**oid).is_some()) => {
+                PgType::Other(*oid).plain()
+            }
+            _ => field.column_type,
+        };
+        let collation = collations.get(at).cloned().flatten();
+        ColumnDefinition { name, type_name: Some(type_name::of(column_type)), collation, ..ColumnDefinition::default() }
+    };
+    Ok(fields.iter().enumerate().map(column).collect())
 }

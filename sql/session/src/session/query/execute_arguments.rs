@@ -1,4 +1,4 @@
-//! Computes the arguments of EXECUTE. Constants and other simple expressions need no plan.
+//! Runs EXECUTE, and computes its arguments. Constants and other simple expressions need no plan.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -8,13 +8,23 @@ use catalog::{
     types::{Datum, PgType, values},
 };
 use executor::plan_cache::CachedQuery;
+use futures::FutureExt;
 use gateway::thread;
 use sqlparser::ast::{Expr, Value, visit_expressions_mut};
-use syntax::ExecuteArgument;
+use syntax::{
+    ExecuteArgument, ExecuteStatement,
+    scalar::{CompileError, Compiler, Env, StatementInputs},
+};
 use system::functions;
 
 use super::QueryOptions;
-use crate::session::Session;
+use crate::{
+    plan::PlanKind,
+    session::{
+        Session, SessionView,
+        protocol::portal::{Portal, PreparedStatement, RunningStatement},
+    },
+};
 
 /// Returns the SQL text of an argument. Strings are printed as `E'…'`, because sqlparser does not escape every quote
 /// in a plain string.
@@ -42,11 +52,6 @@ fn type_name(oid: u32, catalog: &Arc<CatalogSnapshot>) -> SqlResult<String> {
 }
 
 impl Session {
-    fn analyse_text(&self, text: &str, catalog: &Arc<CatalogSnapshot>) -> SqlResult<pg::Statement> {
-        let parsed = pg::parse(text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
-        Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &self.session_snapshot())?)
-    }
-
     /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
     /// if no assignment cast gives that type, and with 0A000 for a subquery.
     pub(crate) async fn planned_argument(
@@ -60,8 +65,8 @@ impl Session {
             let (catalog, argument) = (self.snapshot(), text_of(argument));
             let parameter_type = type_name(to.oid(), &catalog)?;
             // The cast that computes the value is explicit, and so allows more than PostgreSQL does.
-            let typed = self
-                .analyse_text(&format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{parameter_type}"), &catalog)?;
+            let text = format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{parameter_type}");
+            let typed = analyse_text(&self.view(), &text, &catalog)?;
             let argument_type = typed.query().targets.first().and_then(|call| Some(call.expr.children().first()?.ty));
             if let Some(argument_type) =
                 argument_type.filter(|argument_type| !pg::tree::is_assignable(*argument_type, to.oid()))
@@ -75,7 +80,7 @@ impl Session {
                     .with_hint("You will need to rewrite or cast the expression."));
             }
             let text = format!("SELECT CAST(({argument}) AS {parameter_type})");
-            let statement = self.analyse_text(&text, &catalog)?;
+            let statement = analyse_text(&self.view(), &text, &catalog)?;
             let mut queries = 0;
             pg::tree::visit_queries(statement.query(), &mut |_| queries += 1);
             if queries > 1 {
@@ -89,7 +94,7 @@ impl Session {
                 ));
             }
             let query = CachedQuery::new(statement, text.into(), &catalog)?;
-            if self.lock_query(&query)? {
+            if self.transaction().lock_query(&query)? {
                 break query;
             }
         };
@@ -100,4 +105,62 @@ impl Session {
         })?;
         values::datum(value, to.plain())
     }
+
+    /// Resolves an EXECUTE to its prepared statement and parameter values.
+    pub(crate) async fn bind_execute_arguments(
+        &mut self,
+        execute: &ExecuteStatement,
+    ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
+        let ExecuteStatement { name, arguments } = execute;
+        let prepared = self.preparer().prepared_statement(name)?;
+        let types = &prepared.plan.param_types;
+        if arguments.len() != types.len() {
+            return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
+                .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
+        }
+        let mut params = Vec::with_capacity(arguments.len());
+        let now_us = self.gateway.config().clock.wall_us() as i64;
+        for (argument, pg_type) in arguments.iter().zip(types) {
+            let scalar = match argument {
+                ExecuteArgument::Tree(expr) => {
+                    Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter")
+                }
+                ExecuteArgument::Text(_) => Err(CompileError::Unknown),
+            };
+            params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
+                Ok(scalar) => scalar.eval(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })?,
+                Err(error)
+                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
+                {
+                    return Err(error);
+                }
+                Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
+            });
+        }
+        Ok((prepared, params))
+    }
+
+    /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
+    pub(crate) async fn execute_prepared(
+        &mut self,
+        execute: &ExecuteStatement,
+        outer: &mut Portal,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let (prepared, params) = self.bind_execute_arguments(execute).await?;
+        let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
+        if !runs {
+            return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
+        }
+        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
+        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
+        let started = self.start_portal(&mut portal, single).await;
+        outer.rule_rows = portal.rule_rows;
+        started
+    }
+}
+
+fn analyse_text(view: &SessionView<'_>, text: &str, catalog: &Arc<CatalogSnapshot>) -> SqlResult<pg::Statement> {
+    let parsed = pg::parse(text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
+    Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &view.session_snapshot())?)
 }

@@ -23,7 +23,10 @@ use planner::{
 use proto::KeyRange;
 use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one, scalar::Env};
 
-use super::QueryOptions;
+use super::{
+    QueryOptions,
+    create_as::{lift_privileges, set_protection},
+};
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
     plan::PlanKind,
@@ -91,7 +94,7 @@ impl Session {
             _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
-        let returned = self.return_sequence_values();
+        let returned = self.transaction().return_sequence_values();
         let queries = queries?;
         // IF NOT EXISTS found that the table exists.
         let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
@@ -108,15 +111,15 @@ impl Session {
         options: Options,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let began = self.gateway.config().clock.now();
-        let prepared = self.prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
+        let prepared = self.preparer().prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
         let portal = match &inner.command {
             Command::Execute(execute) => {
                 self.bind_execute_arguments(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
-                let query =
-                    self.prepare_command(declare.cursor.query.clone(), for_executor(&declare.query), types.to_vec())?;
+                let (sql, command) = (declare.cursor.query.clone(), for_executor(&declare.query));
+                let query = self.preparer().prepare_command(sql, command, types.to_vec())?;
                 let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
                 Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
             }
@@ -142,7 +145,7 @@ impl Session {
         let (create, types, params) = self.resolve_execute(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
-        let (_, exists) = self.new_relation(&create.table)?;
+        let (_, exists) = self.view().new_relation(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner(&inner, &types, &params, explain.options).await;
         }
@@ -152,9 +155,9 @@ impl Session {
             inner.sql = create.insert_statement(&name.to_string())?;
         }
         let options = Options { analyze: create.with_data, ..explain.options };
-        let lifted = self.lift_privileges(&name)?;
+        let lifted = lift_privileges(&mut self.transaction(), &name)?;
         let queries = self.explain_inner(&inner, &types, &params, options).await?;
-        self.set_protection(lifted)?;
+        set_protection(&mut self.transaction(), lifted)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 
@@ -171,7 +174,7 @@ impl Session {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
                 if let Some(as_of_time) = plan.as_of.as_ref().filter(|_| options.analyze) {
-                    Box::pin(self.begin_past_statement(as_of_time, &plan)).await?;
+                    Box::pin(self.transaction().begin_past_statement(as_of_time, &plan)).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
                 let each = statement
@@ -214,7 +217,7 @@ impl Session {
             let plan =
                 plan.map_or_else(|| self.plan_query(query, parameters), |chosen| Ok(Arc::clone(&chosen.plan)))?;
             executor::check_replica_identities(&plan, &self.snapshot())?;
-            let (reader, _) = self.guard().block_on(self.reader())??;
+            let (reader, _) = self.guard().block_on(self.transaction().reader())??;
             Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
         };
         let (time, gateway, plan) =
@@ -244,7 +247,7 @@ impl Session {
         mut portal: Portal,
         options: Options,
     ) -> SqlResult<QueryReport> {
-        let (now_us, settings) = (self.now_us(), self.settings.format.clone());
+        let (now_us, settings) = (self.view().now_us(), self.settings.format.clone());
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
         let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());

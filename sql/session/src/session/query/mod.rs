@@ -13,7 +13,7 @@ pub(super) mod run;
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
 
 use catalog::{
-    FenceOutcome, Table,
+    Table,
     error::{SqlError, SqlResult},
     table_locks::Mode,
 };
@@ -154,31 +154,6 @@ impl PlanMaker for SessionPlanMaker<'_> {
 }
 
 impl Session {
-    /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
-    /// changed so that the query must be analysed again.
-    pub(super) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
-        self.open(false)?;
-        if !self.lock_while_valid(query, &query.locks)? {
-            return Ok(false);
-        }
-        Ok(query.statement().check_privileges().map(|()| true)?)
-    }
-
-    fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
-        loop {
-            let catalog = self.snapshot();
-            if !query.is_valid(&catalog) {
-                return Ok(false);
-            }
-            if self.transaction.enter_fence(locks, &catalog, self.transaction.is_past(), &self.catalog)?
-                == FenceOutcome::Yes
-                || thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))??
-            {
-                return Ok(true);
-            }
-        }
-    }
-
     /// Returns the plan that the query would run with these parameter values.
     pub(super) fn plan_query(&mut self, query: &CachedQuery, parameters: &[Value]) -> SqlResult<Arc<Plan>> {
         self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
@@ -219,7 +194,7 @@ impl Session {
     ) -> SqlResult<Arc<CachedPlan>> {
         loop {
             let plan = self.choose_plan(query, parameters, options)?;
-            if plan.locks.is_empty() || self.lock_while_valid(query, &plan.locks)? {
+            if plan.locks.is_empty() || self.transaction().lock_while_valid(query, &plan.locks)? {
                 return Ok(plan);
             }
             let catalog = self.snapshot();
@@ -240,14 +215,14 @@ impl Session {
     ) -> SqlResult<RunningQuery> {
         let mut query = Arc::clone(query);
         let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
-        self.admit_query(&query)?;
+        self.transaction().admit_query(&query)?;
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
             let (mut reader, filling) = match options.reader.take() {
                 Some(reader) => (reader, None),
                 None => {
-                    let (reader, filling) = self.reader().await?;
+                    let (reader, filling) = self.transaction().reader().await?;
                     (reader.within(&self.transaction.fills).as_statement(), filling)
                 }
             };
@@ -259,8 +234,9 @@ impl Session {
             if !plan.scanned_enums.is_empty() {
                 Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
             }
-            self.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
-            self.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
+            let mut access = self.transaction();
+            access.make_readable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
+            access.make_readable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
@@ -367,7 +343,7 @@ impl RunningQuery {
             }
         }
         if let Some(filling) = self.filling.take() {
-            thread::block_on(Box::pin(session.commit_filling(Some(filling))))??;
+            thread::block_on(Box::pin(session.transaction().commit_filling(Some(filling))))??;
         }
         Ok(if self.query.write_kind.is_some() { self.executor.state.writes.row_count } else { self.row_count })
     }

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use catalog::{error::SqlResult, types::Format};
+use catalog::{
+    error::SqlResult,
+    types::{ColumnType, Datum, Format, PgType, values},
+};
 use executor::{
     Direction,
     execution::Demand,
@@ -20,7 +23,7 @@ use super::{QueryOptions, RunningQuery};
 use crate::{
     plan::QueryStatement,
     session::{
-        RowShape, Session,
+        RowBatch, RowShape, Session, TransactionAccess,
         cursor::scroll::CursorRows,
         host::HostScope,
         protocol::{
@@ -32,6 +35,8 @@ use crate::{
 
 /// The number of rows that the planner assumes a client will fetch from a cursor.
 const CURSOR_ROWS: u64 = 1000;
+/// `pg_type.oid` of aclitem and of its array, which have no binary form.
+const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
 
 /// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
 pub(crate) struct QueryRows {
@@ -206,7 +211,7 @@ impl QueryRows {
         let Some(mut running) = self.running.take() else { return Ok(()) };
         running.fetch_rows(session, |executor, _| self.rows.store(executor.row()).map(|()| true))?;
         running.finish(session)?;
-        session.return_sequence_values()?;
+        session.transaction().return_sequence_values()?;
         session.transaction.check_schema_current(&session.catalog)
     }
 
@@ -244,7 +249,7 @@ impl Session {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
         // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
-        self.admit_read()?;
+        self.transaction().admit_read()?;
         if statement.has_domain_parameters {
             let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
             self.with_runtime(analysed.names(), scope, |_, runtime| {
@@ -347,6 +352,48 @@ impl Session {
         Ok(())
     }
 
+    /// Converts the executor's rows to a batch of result rows, for a client that has requested the column `formats`.
+    /// Some types, such as `regclass`, need the session to be formatted, so they are converted to text here.
+    pub(crate) fn client_rows(
+        &mut self,
+        query: &CachedQuery,
+        rows: RowBuffer,
+        shape: &Arc<RowShape>,
+        formats: &[Format],
+    ) -> SqlResult<RowBatch> {
+        let is_plain = |column: &ColumnType| {
+            !column.is_opaque() && !column.pg_type.is_shown() && column.pg_type != PgType::Numeric
+        };
+        let mut datums = Vec::with_capacity(rows.values.len());
+        let cells = rows.values.into_iter().zip(shape.types.iter().enumerate().cycle());
+        if shape.types.iter().all(is_plain) {
+            for (value, (_, column)) in cells {
+                datums.push(values::datum(value, *column)?);
+            }
+            return Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums));
+        }
+        let names = query.statement().names();
+        self.with_runtime(names, HostScope { query: Some(query), ..HostScope::default() }, |_, runtime| {
+            for (value, (at, column)) in cells {
+                let (oid, is_binary) =
+                    (query.column_types[at], formats.get(at).or(formats.first()) == Some(&Format::Binary));
+                datums.push(match value {
+                    Value::Null => Datum::Null,
+                    value if is_plain(column) => values::datum(value, *column)?,
+                    value if !is_binary || ACLITEM_TYPES.contains(&oid) => Datum::text(runtime.output(oid, &value)?),
+                    value if column.pg_type.is_shown() => {
+                        Datum::shown(&names.send(oid, &value)?, &runtime.output(oid, &value)?)
+                    }
+                    value if column.is_opaque() => Datum::Other(names.send(oid, &value)?.into()),
+                    value => values::datum(value, *column)?,
+                });
+            }
+            Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums))
+        })
+    }
+}
+
+impl TransactionAccess<'_> {
     /// Gives back the sequence values that the statement has reserved in advance but not used.
     pub(crate) fn return_sequence_values(&self) -> SqlResult<()> {
         self.guard().block_on(self.backend.sequences.give_back())

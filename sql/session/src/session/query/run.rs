@@ -11,14 +11,13 @@ use catalog::{
     CatalogSnapshot, FenceOutcome,
     error::{SqlError, SqlResult, SqlState},
     planted::Planted,
-    table_locks::Mode,
     types::Datum,
 };
 use futures::{FutureExt, future::BoxFuture};
-use gateway::{cancel::StatementGuard, statement_statistics, thread};
+use gateway::{statement_statistics, thread};
 use table::{
     counters::Counter,
-    write::{Isolation, RowLocking, locking},
+    write::{Isolation, RowLocking},
 };
 
 use super::query_portal::BoundPlan;
@@ -26,13 +25,14 @@ use crate::{
     keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
     session::{
-        Session, Step,
+        Session, Step, TransactionAccess,
+        functions::cumulative_statistics::count_statement,
         protocol::{
-            portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
+            portal::{Portal, Progress, RunningStatement, Source, Tag},
             step::{RowBatch, RowShape},
         },
         transaction::State,
-        utility::command::SchemaStatement,
+        utility::{command::SchemaStatement, event_triggers::may_fire_event_triggers},
     },
 };
 
@@ -59,33 +59,12 @@ where
 }
 
 impl Session {
-    /// Returns the guard that interrupts the running statement.
-    pub fn guard(&self) -> StatementGuard {
-        let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
-        StatementGuard { cancel, clock, deadline: self.deadline }
-    }
-
-    /// Returns the row locking options of the running statement.
-    pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
-        let timeout = self.settings.typed.lock_timeout;
-        let isolation = self.open(false)?.isolation;
-        Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
-    }
-
-    /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
-    pub(crate) fn now_us(&self) -> i64 {
-        match &self.transaction.state {
-            State::Open(open) => open.now_us,
-            _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
-        }
-    }
-
     /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
     pub fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         if let Some(clock) = &self.settings.format.clock {
             clock.start_statement();
         }
-        self.reload_system_settings();
+        self.settings_editor().reload_system_settings();
         let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
         self.backend.runs(sql, now_us, self.settings.typed.log.lock_waits_after);
         self.backend.cancel.reset();
@@ -134,7 +113,7 @@ impl Session {
         portal: &'a mut Portal,
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        match self.may_fire_event_triggers(portal) {
+        match may_fire_event_triggers(&mut self.transaction(), portal) {
             true => Box::pin(self.run_with_event_triggers(portal, single)),
             false => self.run_command(portal, single),
         }
@@ -178,12 +157,12 @@ impl Session {
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
-                    let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
+                    let done = self.preparer().prepare_named(&prepare, &portal.prepared.sql)?;
                     Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
                 }
                 PlanKind::Fetch(fetch) => {
                     let started = self.fetch_from(&fetch);
-                    self.return_sequence_values().and(started)
+                    self.transaction().return_sequence_values().and(started)
                 }
                 PlanKind::Key(_) | PlanKind::Query(_) => {
                     Err(SqlError::internal("a statement about rows among the commands"))
@@ -195,11 +174,8 @@ impl Session {
     /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
     /// 0.
     pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let prepared = self.prepare_classified(
-            text.to_owned(),
-            crate::session::utility::classify(text, &self.backend.database.name)?,
-            Vec::new(),
-        )?;
+        let classified = crate::session::utility::classify(text, &self.backend.database.name)?;
+        let prepared = self.preparer().prepare_classified(text.to_owned(), classified, Vec::new())?;
         if let count @ 1.. = prepared.plan.param_types.len() {
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
         }
@@ -266,15 +242,15 @@ impl Session {
         let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
         if let Some(as_of_time) = &plan.as_of {
-            Box::pin(self.begin_past_statement(as_of_time, &plan)).await?;
+            Box::pin(self.transaction().begin_past_statement(as_of_time, &plan)).await?;
         }
         if self.settings.typed.reads_nearest {
-            Box::pin(self.begin_follower_read(&plan, single)).await?;
+            Box::pin(self.transaction().begin_follower_read(&plan, single)).await?;
         }
         let started = match &plan.kind {
             PlanKind::Query(statement) => {
                 let started = self.start_in_executor(statement, portal, bound, single, is_retry);
-                let returned = self.return_sequence_values();
+                let returned = self.transaction().return_sequence_values();
                 started.and_then(|running| returned.map(|()| running))
             }
             _ => self.start_key_plan(&plan, portal, single, is_retry).await,
@@ -301,7 +277,8 @@ impl Session {
         refusal: SqlError,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        self.replace_key_plan(portal, &self.snapshot(), Some(refusal))?;
+        let catalog = self.snapshot();
+        self.preparer().replace_key_plan(portal, &catalog, Some(refusal))?;
         portal.plan.check_privileges()?;
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {
@@ -318,55 +295,35 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        self.admit_plan(plan)?;
+        self.transaction().admit_plan(plan)?;
         let newest = single && plan.as_of.is_none() && !self.open(false)?.reads_nearest;
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
             return Ok(running);
         }
-        let is_blind = newest && !is_retry && self.is_blind_write(plan)?;
-        if is_blind || self.open(false)?.explicit {
-            self.begin_without_snapshot()?;
+        let access = &mut self.transaction();
+        let is_blind = newest && !is_retry && is_blind_write(access, plan)?;
+        if is_blind || access.open(false)?.explicit {
+            access.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
             // An UPDATE, DELETE or SELECT … FOR UPDATE by key always takes row locks. That costs no extra round trip,
             // because one request both reads and locks a row.
-            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.row_locking(&portal.prepared.sql)?),
+            PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(access.row_locking(&portal.prepared.sql)?),
             // Locking the unique keys reports a duplicate before the violation of an exclusion constraint.
             PlanKind::Key(key_plan) if key_plan.writes() && key_plan.target().table.has_exclusion() => {
-                Some(self.row_locking(&portal.prepared.sql)?)
+                Some(access.row_locking(&portal.prepared.sql)?)
             }
             _ if !single || is_retry || plan.constraint_checks == ConstraintChecks::Keys => {
-                Some(self.row_locking(&portal.prepared.sql)?)
+                Some(access.row_locking(&portal.prepared.sql)?)
             }
             _ => None,
         };
         let links = if plan.constraint_checks == ConstraintChecks::No {
             None
         } else {
-            Some(self.constraint_state(&portal.prepared.sql)?)
+            Some(access.constraint_state(&portal.prepared.sql)?)
         };
-        self.run_key_plan(plan, &portal.params, single, is_blind, locking, links).await
-    }
-
-    /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
-    fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
-        let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-        Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
-    }
-
-    /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
-    ///
-    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only
-    /// where that snapshot is never read: in a READ COMMITTED block, or for a write that locks every row it reads.
-    fn begin_without_snapshot(&mut self) -> SqlResult<()> {
-        let open = self.open(false)?;
-        if open.txn.is_none()
-            && !open.isolation.keeps_snapshot()
-            && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
-        {
-            self.adopt_txn(&txn)?;
-        }
-        Ok(())
+        run_key_plan(access, plan, &portal.params, single, is_blind, locking, links).await
     }
 
     /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
@@ -375,11 +332,11 @@ impl Session {
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
-            self.take_safe_snapshot().boxed().await?;
+            self.transaction().take_safe_snapshot().boxed().await?;
         }
         let mut bound = BoundPlan::default();
         loop {
-            let (catalog, mut entered) = self.revalidate_and_lock(portal)?;
+            let (catalog, mut entered) = self.preparer().revalidate_and_lock(portal)?;
             if entered == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
@@ -402,16 +359,16 @@ impl Session {
                     break;
                 }
                 FenceOutcome::Stale => {
-                    self.rebase();
+                    self.transaction().rebase();
                     continue;
                 }
                 FenceOutcome::Blocked(table, mode) => (table, mode),
             };
             if !single {
-                Box::pin(self.snapshot_before_wait()).await?;
+                Box::pin(self.transaction().snapshot_before_wait()).await?;
             }
             let lock_request = self.settings.lock_request(&portal.prepared.sql);
-            Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
+            Box::pin(self.transaction().wait_for_table(table, mode, &lock_request)).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
@@ -431,58 +388,7 @@ impl Session {
         let Some(prepared) = self.statements.get(name).filter(|_| self.transaction.in_block()).cloned() else {
             return Ok(());
         };
-        self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
-    }
-
-    /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
-    /// snapshot.
-    pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
-        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
-        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
-        let mut catalog = self.snapshot();
-        if self.snapshot_before_wait().await?.is_some() {
-            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
-        }
-        while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
-            catalog = self.snapshot();
-        }
-        Ok(())
-    }
-
-    /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
-    /// and the outcome.
-    fn revalidate_and_lock(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
-        let catalog = self.snapshot();
-        self.revalidate(portal, &catalog)?;
-        self.fit_key_plan_to_snapshot(portal, &catalog)?;
-        portal.plan.check_privileges()?;
-        if let PlanKind::Key(plan) = &portal.plan.kind {
-            plan.target().table.check_populated()?;
-        }
-        let past = portal.plan.as_of.is_some() || self.transaction.is_past();
-        self.transaction
-            .enter_fence(portal.plan.locks(), &catalog, past, &self.catalog)
-            .map(|entered| (catalog, entered))
-    }
-
-    /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
-    /// out of date. The caller must then resolve the tables again and retry.
-    pub async fn try_lock_tables(
-        &mut self,
-        tables: &[(u32, Mode)],
-        catalog: &CatalogSnapshot,
-        sql: &str,
-    ) -> SqlResult<bool> {
-        match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), &self.catalog)? {
-            FenceOutcome::Yes => return Ok(true),
-            FenceOutcome::Blocked(table, mode) => {
-                let lock_request = self.settings.lock_request(sql);
-                Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
-            }
-            FenceOutcome::Stale => {}
-        }
-        self.rebase();
-        Ok(false)
+        self.transaction().lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
     }
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
@@ -513,56 +419,6 @@ impl Session {
         self.reset_after_transaction(true);
         self.transaction.tables.end(None);
         Ok(Some(completed_with_rows(shape, rows, Tag::Select)))
-    }
-
-    pub(crate) fn run_key_plan<'a>(
-        &'a mut self,
-        statement: &'a StatementPlan,
-        params: &'a [Datum],
-        single: bool,
-        may_speculate: bool,
-        locking: Option<RowLocking>,
-        links: Option<table::constraint::ConstraintState>,
-    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let (mut reader, filling) = self.reader().await?;
-            self.make_readable(&statement.tables, &mut reader).await?;
-            let now_us = self.open(false)?.now_us;
-            let settings = self.settings_at(now_us);
-            let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
-            let work = ExecutionState {
-                reader,
-                params,
-                now_us,
-                settings: &settings,
-                eager: !single,
-                may_speculate,
-                locking,
-                links,
-                row_ids: gateway.row_ids(),
-                sequences: &backend.sequences,
-                plant: gateway.plant(),
-            };
-            let shape = self.settings.row_shape(statement);
-            let running = match &statement.kind {
-                PlanKind::Key(key_plan) if key_plan.writes() => {
-                    let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await;
-                    self.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
-                    let rows = rows?;
-                    let tag = Tag::Fixed(key_tag(key_plan, rows.count));
-                    completed_with_rows(shape, rows, tag)
-                }
-                PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                    keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, Tag::Select),
-                    keyrun::Read::Range(range) => streaming_from(shape, Source::Range(range)),
-                    keyrun::Read::Index(index) => streaming_from(shape, Source::Index(index)),
-                },
-                _ => return Err(SqlError::internal("a command was run as a statement on rows")),
-            };
-            drop(work);
-            self.commit_filling(filling).await?;
-            Ok(running)
-        })
     }
 
     /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
@@ -638,7 +494,8 @@ impl Session {
                         .fetch_batch(running, most, &portal.formats)
                         .and_then(|()| self.advance_cursor(running, &portal.formats));
                     let pauses = fetched.is_err() || running.is_drained || most.is_some();
-                    fetched.and(if pauses { self.return_sequence_values() } else { self.guard().check(0) })?;
+                    let access = self.transaction();
+                    fetched.and(if pauses { access.return_sequence_values() } else { access.guard().check(0) })?;
                 }
                 Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
                 Source::Range(range) => {
@@ -685,10 +542,86 @@ impl Session {
             self.commit().await?;
         }
         if let (Some(started), Some(tag)) = (portal.started, &tag) {
-            self.count_statement(&portal.prepared.sql, tag, started);
+            count_statement(&self.view(), &portal.prepared.sql, tag, started);
         }
         Ok(tag.map_or(Step::Empty, Step::Done))
     }
+
+    /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
+    /// enclosing statement is still writing to, because it would miss that statement's rows.
+    pub(crate) async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
+        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
+        let count = self.run_utility(text).await;
+        self.outbox.order_notices(earlier, &self.backend);
+        let count = count?;
+        let indexes = |catalog: &CatalogSnapshot, storage_id: u32| {
+            let table = catalog.tables().find(|table| table.storage_id == storage_id);
+            table.map(|table| table.indexes.len() + table.expression_indexes.len())
+        };
+        let fills = self.transaction.fills.tables();
+        match fills.iter().all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id)) {
+            true => Ok(count),
+            false => {
+                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
+            }
+        }
+    }
+}
+
+/// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
+fn is_blind_write(access: &mut TransactionAccess<'_>, plan: &StatementPlan) -> SqlResult<bool> {
+    let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
+    Ok(is_by_key && plan.constraint_checks == ConstraintChecks::No && !access.open(false)?.isolation.keeps_snapshot())
+}
+
+fn run_key_plan<'a>(
+    access: &'a mut TransactionAccess<'_>,
+    statement: &'a StatementPlan,
+    params: &'a [Datum],
+    single: bool,
+    may_speculate: bool,
+    locking: Option<RowLocking>,
+    links: Option<table::constraint::ConstraintState>,
+) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+    Box::pin(async move {
+        let (mut reader, filling) = access.reader().await?;
+        access.make_readable(&statement.tables, &mut reader).await?;
+        let now_us = access.open(false)?.now_us;
+        let settings = access.view().settings_at(now_us);
+
+        let work = ExecutionState {
+            reader,
+            params,
+            now_us,
+            settings: &settings,
+            eager: !single,
+            may_speculate,
+            locking,
+            links,
+            row_ids: access.gateway.row_ids(),
+            sequences: &access.backend.sequences,
+            plant: access.gateway.plant(),
+        };
+        let shape = access.settings.row_shape(statement);
+        let running = match &statement.kind {
+            PlanKind::Key(key_plan) if key_plan.writes() => {
+                let rows = access.guard().run(std::pin::pin!(keyrun::write(key_plan, &work))).await;
+                access.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
+                let rows = rows?;
+                let tag = Tag::Fixed(key_tag(key_plan, rows.count));
+                completed_with_rows(shape, rows, tag)
+            }
+            PlanKind::Key(key_plan) => match access.guard().run(std::pin::pin!(keyrun::read(key_plan, &work))).await? {
+                keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, Tag::Select),
+                keyrun::Read::Range(range) => streaming_from(shape, Source::Range(range)),
+                keyrun::Read::Index(index) => streaming_from(shape, Source::Index(index)),
+            },
+            _ => return Err(SqlError::internal("a command was run as a statement on rows")),
+        };
+        drop(work);
+        access.commit_filling(filling).await?;
+        Ok(running)
+    })
 }
 
 impl RunningStatement {

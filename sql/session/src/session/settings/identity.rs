@@ -7,21 +7,15 @@
 //! The first two steps are settings, so a rollback undoes them. The last step lasts until the SECURITY DEFINER function
 //! returns. Roles are remembered by oid, so a session never switches to a new role that reuses a name.
 
-use std::collections::BTreeMap;
-
 use catalog::{
     CatalogSnapshot,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
-use gateway::config::{ClientAccess, Startup};
 use pg::settings::Assignment;
 
-use super::{
-    Identity, ROLE, SEARCH_PATH, SEED, SESSION_AUTHORIZATION, Settings, TEXT_SEARCH, default_of_ignored,
-    identity_setting, ignored_settings::switch, needs_superuser, start_options, values::seed,
-};
-use crate::session::{Session, transaction::Transaction};
+use super::{Identity, ROLE, Settings, TEXT_SEARCH, identity_setting, needs_superuser};
+use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
 /// The `pg_proc.oid` of `setseed`.
 const SETSEED: u32 = 1599;
@@ -46,95 +40,7 @@ impl Settings {
     }
 }
 
-impl Session {
-    /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
-    pub(crate) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
-        self.reload_system_settings();
-        for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
-            self.settings.put(name, value);
-        }
-        self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
-        let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
-        for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
-            // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
-            if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
-                self.outbox.add_notice(error.with_severity(Severity::Warning));
-                continue;
-            }
-            let source = match (default.database, default.role) {
-                (Some(_), Some(_)) => "database user",
-                (Some(_), None) => "database",
-                (None, Some(_)) => "user",
-                (None, None) => "global",
-            };
-            sources.insert(default.name.to_lowercase(), source);
-        }
-        for (name, value) in start_options::all(&startup.parameters)? {
-            self.check_setting_privilege(&name, self.settings.actor().user)?;
-            self.apply_setting(&name, Some(&value), false)?;
-            sources.insert(name.to_lowercase(), "client");
-        }
-        let locale = self.snapshot().database_locale(self.backend.database.id);
-        self.settings.set_locale(locale);
-        self.settings.begin(sources);
-        self.outbox.truncate_parameter_changes(0);
-        self.outbox.add_parameter_changes(self.settings.reported());
-        Ok(())
-    }
-
-    /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
-    /// with the transaction.
-    pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        self.check_setting(name, self.settings.actor().user)?;
-        let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
-        let configuration = value
-            .filter(|_| is_configuration)
-            .map(|value| text_search_configuration(&self.snapshot(), value))
-            .transpose()?;
-        self.apply_setting(name, configuration.as_deref().or(value), local)?;
-        if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
-            self.transaction.set_seed(seed(value)?)?;
-        }
-        if !local {
-            self.settings.keep_after_frames(name);
-        }
-        value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
-        Ok(())
-    }
-
-    /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
-    pub(crate) fn note_ignored_setting(&mut self, name: &str, value: &str) {
-        let Some(default) = default_of_ignored(name) else { return };
-        let is_default = value == default || switch(value).is_some_and(|on| switch(default) == Some(on));
-        if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
-            let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
-            self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-            self.transaction.note_lasting_effect();
-        }
-    }
-
-    /// Changes a setting without a check of the user's privilege.
-    pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        let of_identity = identity_setting(name);
-        self.transaction.before_setting(&self.settings);
-        let changes = match (of_identity, value) {
-            (Some(setting), _) => {
-                let identity = self.new_identity(setting, value)?;
-                self.settings.switch_identity(identity, self.snapshot().roles())
-            }
-            (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
-            (None, None) => Vec::from_iter(self.settings.reset(name)?),
-        };
-        self.outbox.add_parameter_changes(changes);
-        if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
-            self.schema_changes += 1;
-        }
-        if !local {
-            self.transaction.after_setting(name, &self.settings);
-        }
-        Ok(())
-    }
-
+impl SessionView<'_> {
     /// Checks that `user` may change a setting in a running session. Fails with 42501 without the privilege, and with
     /// 55P02 for a setting that is fixed at login.
     pub(crate) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
@@ -147,7 +53,7 @@ impl Session {
     }
 
     /// Fails with 42501 if the setting requires a superuser and `user` is not one.
-    fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
+    pub(super) fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
         match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
             true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
             false => Ok(()),
@@ -156,7 +62,7 @@ impl Session {
 
     /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
     /// unknown role, and with 42501 for one that the session may not switch to.
-    fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
+    pub(super) fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
@@ -185,27 +91,19 @@ impl Session {
             _ => Err(denied(format!("permission denied to set session authorization \"{name}\""))),
         }
     }
+}
 
-    /// Returns whether SET LOCAL can take effect. Outside of a transaction block, raises a warning and returns `false`.
-    pub(crate) fn can_set_local(&mut self, single: bool) -> SqlResult<bool> {
-        if single {
-            let message = "SET LOCAL can only be used in transaction blocks";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            return Ok(false);
-        }
-        self.open(false).map(|_| true)
-    }
-
+impl SettingsEditor<'_> {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
     /// to [`Settings::leave_frames`], which undoes them.
     pub(crate) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
         // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
         // the saved copy would include the function's temporary values.
-        self.transaction.before_setting(&self.settings);
+        self.transaction.before_setting(self.settings);
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         let (mut values, mut identities) = (Vec::new(), Vec::new());
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
-            self.check_setting(name, user.unwrap_or(catalog.user()))?;
+            self.view().check_setting(name, user.unwrap_or(catalog.user()))?;
             match identity_setting(name) {
                 Some(setting) => identities.push((setting, value)),
                 None if name == TEXT_SEARCH => values.push((name, text_search_configuration(&self.snapshot(), value)?)),
@@ -215,7 +113,7 @@ impl Session {
         let user = user.map(|user| (user, catalog.roles().name_of(user)));
         let entered = self.settings.enter_frame(&values, user).and_then(|()| {
             identities.into_iter().try_for_each(|(setting, name)| -> SqlResult<()> {
-                let identity = self.new_identity(setting, Some(name))?;
+                let identity = self.view().new_identity(setting, Some(name))?;
                 self.settings.switch_identity_in_frame(identity, catalog.roles());
                 Ok(())
             })
@@ -229,9 +127,9 @@ impl Session {
         let Some(parsed) = pg::parse(sql).unwrap_or_default().pop() else { return Ok(()) };
         for Assignment { name, value } in Assignment::of_routine(&parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
-            self.check_setting(&name, self.settings.actor().user)?;
+            self.view().check_setting(&name, self.settings.actor().user)?;
             let (kind, found) = match identity_setting(&name) {
-                Some(setting) => ("role", self.new_identity(setting, Some(&value)).map(drop)),
+                Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH => {
                     ("text search configuration", text_search_configuration(&self.snapshot(), &value).map(drop))
                 }

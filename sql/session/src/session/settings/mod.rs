@@ -4,10 +4,10 @@
 pub(super) mod connection_settings;
 mod derived;
 pub(super) mod descriptions;
+mod editor;
 pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
-pub(super) mod search_path;
 pub(super) mod start_options;
 mod system;
 mod time_zone;

@@ -1,5 +1,5 @@
 //! Enforces READ ONLY transactions (PostgreSQL manual, SET TRANSACTION). Every kind of statement that writes calls
-//! [`Session::check_access_mode`] first. Temporary tables and temporary sequences stay writable.
+//! [`TransactionAccess::check_access_mode`] first. Temporary tables and temporary sequences stay writable.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
@@ -7,10 +7,10 @@ use executor::plan_cache::CachedQuery;
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
     plan::{PlanKind, StatementPlan},
-    session::Session,
+    session::TransactionAccess,
 };
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Checks that the transaction's access mode allows a statement. In a read-only transaction, calls `forbidden`, and
     /// fails with 25006 if that returns a command name. The argument of `forbidden` is `false` when reading a past
     /// snapshot, where not even temporary tables may be written.

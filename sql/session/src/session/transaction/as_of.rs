@@ -15,16 +15,12 @@ use catalog::{
     store,
     table_locks::Mode,
 };
-use pg::control::ControlStatement;
 use proto::Timestamp;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
 use super::{State, Transaction};
-use crate::{
-    plan::StatementPlan,
-    session::{Session, protocol::portal::RunningStatement, query::run::guarded},
-};
+use crate::{plan::StatementPlan, session::TransactionAccess};
 
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
 /// timestamp, and so adds to the read's staleness.
@@ -58,7 +54,7 @@ impl Transaction {
     }
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
     /// `single` means that the statement is the whole transaction.
     pub(crate) async fn begin_follower_read(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
@@ -70,7 +66,7 @@ impl Session {
             return Ok(());
         }
         let client = self.gateway.client().clone();
-        let recent = guarded(self, async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
+        let recent = self.guard().run(async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
         let behind = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
         let at = Timestamp::new(behind, recent.logical());
         if !self.snapshot().same_since(&plan.tables, at) {
@@ -80,26 +76,6 @@ impl Session {
         (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
         Ok(())
-    }
-
-    /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
-    pub(crate) async fn run_control_as_of(
-        &mut self,
-        statement: &ControlStatement,
-        single: bool,
-        as_of_time: &AsOfTime,
-    ) -> SqlResult<RunningStatement> {
-        let begins = matches!(self.transaction.state, State::Idle);
-        let running = self.run_control(statement, single).await?;
-        // Outside of a transaction block, SET TRANSACTION only raises a warning.
-        if self.transaction.in_block() {
-            let done = self.begin_at_past_time(as_of_time, None).await;
-            if done.is_err() && begins {
-                self.rollback();
-            }
-            done?;
-        }
-        Ok(running)
     }
 
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
@@ -114,7 +90,11 @@ impl Session {
 
     /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of
     /// their definitions has changed since `as_of_time`, the catalog of that time need not be loaded.
-    async fn begin_at_past_time(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
+    pub(crate) async fn begin_at_past_time(
+        &mut self,
+        as_of_time: &AsOfTime,
+        tables: Option<&[(u32, Mode)]>,
+    ) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
@@ -136,7 +116,7 @@ impl Session {
             }
             Ok((txn, past))
         };
-        let (txn, past) = guarded(self, entering).await?;
+        let (txn, past) = self.guard().run(entering).await?;
         let open = self.open(false)?;
         (open.txn, open.reads_nearest, open.past_catalog) = (Some(txn), true, past);
         (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);

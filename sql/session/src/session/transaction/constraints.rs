@@ -6,33 +6,17 @@ use catalog::{
     CatalogSnapshot, analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
-    table_locks::Mode,
 };
 use futures::FutureExt;
 use pg::ddl::{Deferral, SetConstraints};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
 use crate::session::{
-    Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, query::run::guarded,
+    Session, TransactionAccess, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement,
+    query::run::guarded,
 };
 
 impl Session {
-    /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
-    pub fn constraint_state(&mut self, sql: &str) -> SqlResult<ConstraintState> {
-        let locking = self.row_locking(sql)?;
-        let catalog = self.snapshot();
-        let replica = self.settings.actor().replica;
-        let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
-        Ok(ConstraintState {
-            catalog,
-            locking,
-            replica,
-            spill,
-            plant,
-            deferred: Arc::clone(&self.open(false)?.deferred),
-        })
-    }
-
     /// Runs SET CONSTRAINTS, and checks the constraints that become immediate. If `single` (outside of a transaction
     /// block), it only raises a warning.
     pub(crate) async fn set_constraints(
@@ -77,7 +61,7 @@ impl Session {
         }
         // Loop, because deferred triggers may run statements that defer further checks.
         loop {
-            let state = self.constraint_state(sql)?;
+            let state = self.transaction().constraint_state(sql)?;
             let Some(queue) = state.deferred.lock().take_due(all, &state.spill)? else { return Ok(()) };
             self.run_deferred(sql, queue).boxed().await?;
         }
@@ -85,14 +69,14 @@ impl Session {
 
     /// Runs the checks and triggers in `queue`, except those that are deferred until later.
     pub async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
-        let (settings, mut triggers) = (self.timed_settings(), Vec::new());
+        let (settings, mut triggers) = (self.view().timed_settings(), Vec::new());
         while !queue.is_empty() {
-            let state = self.constraint_state(sql)?;
-            let reader = self.reader().await?.0.within(&self.transaction.fills);
+            let state = self.transaction().constraint_state(sql)?;
+            let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
             match guarded(self, ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings))
                 .await?
             {
-                Some(Step::LockTables(tables)) => self.lock_more_tables(&tables, sql).await?,
+                Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
                 Some(Step::Exclusions(events)) => {
                     gateway::thread::enter().await?;
@@ -106,12 +90,17 @@ impl Session {
         }
         Ok(())
     }
+}
 
-    /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
-    /// without replanning the statement if the catalog changes meanwhile.
-    pub(crate) async fn lock_more_tables(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
-        while !self.try_lock_tables(tables, &self.snapshot(), sql).await? {}
-        Ok(())
+impl TransactionAccess<'_> {
+    /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
+    pub fn constraint_state(&mut self, sql: &str) -> SqlResult<ConstraintState> {
+        let locking = self.row_locking(sql)?;
+        let catalog = self.snapshot();
+        let replica = self.settings.actor().replica;
+        let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
+        let deferred = Arc::clone(&self.open(false)?.deferred);
+        Ok(ConstraintState { catalog, locking, replica, spill, plant, deferred })
     }
 }
 

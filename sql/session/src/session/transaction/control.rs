@@ -2,13 +2,18 @@
 
 use catalog::error::{Severity, SqlError, SqlResult, SqlState};
 use pg::{
-    control::TransactionControl,
+    control::{ControlStatement, TransactionControl},
+    host::invalid_termination,
     settings::{ModeScope, TransactionModes},
 };
+use syntax::AsOfTime;
 use table::write::Isolation;
 
-use super::in_implicit_block;
-use crate::session::{Session, TransactionStatus};
+use super::{State, in_implicit_block};
+use crate::session::{
+    Session, SettingsEditor, TransactionAccess, TransactionStatus, protocol::portal::RunningStatement,
+    settings::Settings,
+};
 
 impl Session {
     /// Runs a statement about the transaction, and returns its command tag. `single` means that it is alone in its
@@ -19,10 +24,14 @@ impl Session {
         single: bool,
     ) -> SqlResult<&'static str> {
         match control {
-            TransactionControl::Modes(modes) if modes.scope == ModeScope::Begin => self.begin(modes).map(|()| "BEGIN"),
-            TransactionControl::Modes(modes) => self.set_characteristics(modes, single).map(|()| "SET"),
+            TransactionControl::Modes(modes) if modes.scope == ModeScope::Begin => {
+                self.transaction().begin(modes).map(|()| "BEGIN")
+            }
+            TransactionControl::Modes(modes) => {
+                set_characteristics(&mut self.settings_editor(), modes, single).map(|()| "SET")
+            }
             TransactionControl::ImportSnapshot(identifier) => {
-                Box::pin(self.import_snapshot(identifier)).await.map(|()| "SET")
+                Box::pin(self.transaction().import_snapshot(identifier)).await.map(|()| "SET")
             }
             TransactionControl::Commit { chain } => self.end_block(true, *chain).await,
             TransactionControl::Rollback { chain } => self.end_block(false, *chain).await,
@@ -39,60 +48,6 @@ impl Session {
                 Box::pin(self.return_to_savepoint(name)).await.map(|()| "ROLLBACK")
             }
         }
-    }
-
-    /// Opens a transaction block with the default modes, unless a transaction is open. Fails with 25P02 in a failed
-    /// one.
-    pub fn begin_block(&mut self) -> SqlResult<()> {
-        self.open(true).map(drop)
-    }
-
-    fn begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
-        if self.transaction.status() == TransactionStatus::InTransaction {
-            let message = "there is already a transaction in progress";
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
-        }
-        self.open(true)?.explicit = true;
-        self.set_modes(modes)
-    }
-
-    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 if it is too late for one of them.
-    fn set_modes(&mut self, modes: &TransactionModes) -> SqlResult<()> {
-        if let Some(level) = &modes.isolation {
-            self.open(false)?.set_isolation(Isolation::named(level)?)?;
-        }
-        if let Some(read_only) = modes.read_only {
-            self.set_read_only(read_only)?;
-        }
-        match modes.deferrable {
-            Some(deferrable) if self.transaction.in_block() => self.open(false)?.set_deferrable(deferrable),
-            _ => Ok(()),
-        }
-    }
-
-    /// Runs SET TRANSACTION or SET SESSION CHARACTERISTICS.
-    fn set_characteristics(&mut self, modes: &TransactionModes, single: bool) -> SqlResult<()> {
-        if !single {
-            // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
-            self.open(false)?;
-        }
-        if modes.scope == ModeScope::Session {
-            let on_or_off = |is_on: bool| if is_on { "on" } else { "off" };
-            let defaults = [
-                ("default_transaction_isolation", modes.isolation.as_deref()),
-                ("default_transaction_read_only", modes.read_only.map(on_or_off)),
-                ("default_transaction_deferrable", modes.deferrable.map(on_or_off)),
-            ];
-            let mut assignments = defaults.into_iter().filter(|(_, value)| value.is_some());
-            return assignments.try_for_each(|(name, value)| self.assign_setting(name, value, false));
-        }
-        let is_in_block = self.transaction.status() != TransactionStatus::Idle;
-        if is_in_block || self.transaction.is_in_function() || in_implicit_block(&self.backend) {
-            return self.set_modes(modes);
-        }
-        let message = "SET TRANSACTION can only be used in transaction blocks";
-        self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-        Ok(())
     }
 
     /// Runs COMMIT or ROLLBACK, and returns the command tag of what has happened.
@@ -134,4 +89,110 @@ impl Session {
         }
         Ok(())
     }
+
+    /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
+    pub(crate) async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
+        if self.settings.frames() > 0 {
+            return Err(invalid_termination().into());
+        }
+        if !self.open(false)?.savepoints.is_empty() {
+            let message =
+                format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
+            return Err(SqlError::new(SqlState("2D000"), message));
+        }
+        self.transaction.check_schema_current(&self.catalog)?;
+        self.hold_cursors().await?;
+        self.transaction.note_lasting_effect();
+        self.end_transaction(commit, chain).await?;
+        self.open(false).map(drop)
+    }
+
+    /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
+    pub(crate) async fn run_control_as_of(
+        &mut self,
+        statement: &ControlStatement,
+        single: bool,
+        as_of_time: &AsOfTime,
+    ) -> SqlResult<RunningStatement> {
+        let begins = matches!(self.transaction.state, State::Idle);
+        let running = self.run_control(statement, single).await?;
+        // Outside of a transaction block, SET TRANSACTION only raises a warning.
+        if self.transaction.in_block() {
+            let done = self.transaction().begin_at_past_time(as_of_time, None).await;
+            if done.is_err() && begins {
+                self.rollback();
+            }
+            done?;
+        }
+        Ok(running)
+    }
+}
+
+impl TransactionAccess<'_> {
+    /// Opens a transaction block with the default modes, unless a transaction is open. Fails with 25P02 in a failed
+    /// one.
+    pub fn begin_block(&mut self) -> SqlResult<()> {
+        self.open(true).map(drop)
+    }
+
+    fn begin(&mut self, modes: &TransactionModes) -> SqlResult<()> {
+        if self.transaction.status() == TransactionStatus::InTransaction {
+            let message = "there is already a transaction in progress";
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.open(true)?.explicit = true;
+        self.set_modes(modes)
+    }
+
+    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 if it is too late for one of them.
+    fn set_modes(&mut self, modes: &TransactionModes) -> SqlResult<()> {
+        if let Some(level) = &modes.isolation {
+            self.open(false)?.set_isolation(Isolation::named(level)?)?;
+        }
+        if let Some(read_only) = modes.read_only {
+            self.set_read_only(read_only)?;
+        }
+        match modes.deferrable {
+            Some(deferrable) if self.transaction.in_block() => self.open(false)?.set_deferrable(deferrable),
+            _ => Ok(()),
+        }
+    }
+
+    /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
+    /// `applies`, also changes the open transaction.
+    pub(crate) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
+        let mut checked = Settings::default();
+        checked.set(name, value)?;
+        match checked.spelling(name).as_str() {
+            _ if !applies => Ok(()),
+            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(checked.show(name)?)?),
+            "transaction_read_only" => self.set_read_only(checked.is_on(name)),
+            _ => self.open(false)?.set_deferrable(checked.is_on(name)),
+        }
+    }
+}
+
+/// Runs SET TRANSACTION or SET SESSION CHARACTERISTICS.
+fn set_characteristics(editor: &mut SettingsEditor<'_>, modes: &TransactionModes, single: bool) -> SqlResult<()> {
+    if !single {
+        // Open the implicit transaction, so that the SET is rolled back if a later statement fails.
+        editor.transaction().open(false)?;
+    }
+    if modes.scope == ModeScope::Session {
+        let on_or_off = |is_on: bool| if is_on { "on" } else { "off" };
+        let defaults = [
+            ("default_transaction_isolation", modes.isolation.as_deref()),
+            ("default_transaction_read_only", modes.read_only.map(on_or_off)),
+            ("default_transaction_deferrable", modes.deferrable.map(on_or_off)),
+        ];
+        let mut assignments = defaults.into_iter().filter(|(_, value)| value.is_some());
+        return assignments.try_for_each(|(name, value)| editor.assign_setting(name, value, false));
+    }
+    let is_in_block = editor.transaction.status() != TransactionStatus::Idle;
+    if is_in_block || editor.transaction.is_in_function() || in_implicit_block(editor.backend) {
+        return editor.transaction().set_modes(modes);
+    }
+    let message = "SET TRANSACTION can only be used in transaction blocks";
+    editor.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    Ok(())
 }

@@ -1,13 +1,14 @@
 //! The session's transaction from BEGIN to COMMIT or ROLLBACK, with its states: idle, open and failed.
 
+mod access;
 mod access_mode;
 mod as_of;
 mod constraints;
 mod control;
 mod old_snapshot;
-mod recording;
+pub(super) mod recording;
 pub(super) mod retry;
-mod savepoint;
+pub(super) mod savepoint;
 pub(super) mod serializable;
 pub(super) mod snapshots;
 pub(super) mod table_locks;
@@ -33,25 +34,26 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
-use gateway::{Gateway, backend::Backend, notify, sequence::LockOwner, table_locks::TableLocks};
+use gateway::{Gateway, backend::Backend, notify, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
+use replication::Lsn;
 use syntax::split;
 use table::{
     constraint::{DeferredEvents, DeferredSavepoint},
     counters::Counter,
     old_snapshot::OldSnapshot,
-    reader::{OpenFills, Reader},
+    reader::OpenFills,
     write::{
-        Isolation, Target,
+        Isolation,
         recorder::{ChangeRecorder, NotedCatalog},
     },
 };
 
 use super::{
-    Session, TransactionStatus,
-    functions::cumulative_statistics::CumulativeStatistics,
+    Session, TransactionAccess, TransactionStatus,
+    functions::{cumulative_statistics::CumulativeStatistics, origins::advance_origin},
     protocol::outbox::Outbox,
     settings::{Settings, Values},
 };
@@ -273,6 +275,36 @@ impl Transaction {
             _ => None,
         }
     }
+    /// Opens a transaction with the default modes if none is open. Fails with 25P02 in a failed one.
+    pub(super) fn ensure_open(
+        &mut self,
+        explicit: bool,
+        settings: &Settings,
+        gateway: &Gateway,
+    ) -> SqlResult<&mut OpenTransaction> {
+        self.check()?;
+        if matches!(self.state, State::Idle) {
+            let open = OpenTransaction {
+                explicit,
+                txn: None,
+                is_only_for_locks: false,
+                now_us: self.message_us.take().unwrap_or_else(|| gateway.now_us()) as i64,
+                pending: None,
+                read_only: settings.typed.default_read_only,
+                deferrable: settings.typed.default_deferrable,
+                past_catalog: None,
+                reads_nearest: false,
+                isolation: settings.typed.default_isolation,
+                savepoints: Vec::new(),
+                large_objects: Default::default(),
+                staged: None,
+                settings: None,
+                deferred: Arc::default(),
+            };
+            self.state = State::Open(Box::new(open));
+        }
+        self.open().ok_or_else(in_failed_transaction)
+    }
     /// Returns the modes of the open or failed transaction.
     pub(super) fn modes(&self) -> Option<Modes> {
         match &self.state {
@@ -379,169 +411,6 @@ impl Transaction {
 }
 
 impl Session {
-    /// The catalog as this session's statements see it.
-    pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        self.catalog_view(match &self.transaction.state {
-            State::Open(open) => match &open.pending {
-                Some(pending) => Arc::clone(&pending.catalog),
-                None => self.catalog.of(self.backend.database.id),
-            },
-            _ => self.catalog.of(self.backend.database.id),
-        })
-    }
-
-    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
-    pub(super) fn rebase(&mut self) {
-        let current = self.catalog.of(self.backend.database.id);
-        if let State::Open(open) = &mut self.transaction.state
-            && let Some(pending) = &mut open.pending
-            && pending.base_version != current.version
-        {
-            Arc::make_mut(pending).rebase(&current);
-            user_types::learn(&pending.catalog);
-        }
-    }
-
-    /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
-    pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.check()?;
-        if matches!(self.transaction.state, State::Idle) {
-            let isolation = self.settings.typed.default_isolation;
-            let open = OpenTransaction {
-                explicit,
-                txn: None,
-                is_only_for_locks: false,
-                now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
-                pending: None,
-                read_only: self.settings.typed.default_read_only,
-                deferrable: self.settings.typed.default_deferrable,
-                past_catalog: None,
-                reads_nearest: false,
-                isolation,
-                savepoints: Vec::new(),
-                large_objects: Default::default(),
-                staged: None,
-                settings: None,
-                deferred: Arc::default(),
-            };
-            self.transaction.state = State::Open(Box::new(open));
-        }
-        self.transaction.open().ok_or_else(in_failed_transaction)
-    }
-
-    /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
-    pub async fn txn(&mut self) -> SqlResult<Txn> {
-        if self.open(false)?.needs_safe_snapshot() {
-            return self.take_safe_snapshot().boxed().await;
-        }
-        let has_begun = self.open(false)?.txn.is_some();
-        let txn = self.locking_txn().await?;
-        self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
-        let open = self.open(false)?;
-        let was_only_for_locks = std::mem::take(&mut open.is_only_for_locks);
-        Ok(match open.isolation {
-            _ if !has_begun => txn,
-            Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
-            // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
-            // transactions that it waited for.
-            Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
-                open.txn.insert(txn.with_late_snapshot().await?).clone()
-            }
-            Isolation::RepeatableRead | Isolation::Serializable => txn,
-        })
-    }
-
-    /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
-    /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
-    pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
-        let open = self.open(false)?;
-        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
-            return Ok(None);
-        }
-        Ok(self.txn().await?.read_ts_taken())
-    }
-
-    /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
-    /// read.
-    pub(super) async fn locking_txn(&mut self) -> SqlResult<Txn> {
-        let client = self.gateway.client().clone();
-        let open = self.open(false)?;
-        if let Some(txn) = &open.txn {
-            return Ok(txn.clone());
-        }
-        let txn = match open.isolation {
-            Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
-            Isolation::Serializable => client.begin_serializable().await?,
-        };
-        self.adopt_txn(&txn)?;
-        Ok(txn)
-    }
-
-    /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
-    pub(super) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
-        let open = self.open(false)?;
-        (open.txn, open.is_only_for_locks) = (Some(txn.clone()), true);
-        self.transaction.fence.begins(txn.start_ts().0);
-        let open = self.open(false)?;
-        let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
-        let read_only = open.read_only;
-        self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
-        self.backend.advisory.begins(txn);
-        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
-        self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
-        self.open(false)
-    }
-
-    /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
-    /// also returns a separate KV transaction in which the statement writes to those tables.
-    pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
-        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
-        self.transaction.add_old_snapshots(&mut reader);
-        if let Some(trips) = &self.transaction.round_trips {
-            reader = reader.counting(trips);
-        }
-        let open = self.open(false)?;
-        let unpublished: Arc<[u32]> = match &open.pending {
-            Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
-            _ => return Ok((reader, None)),
-        };
-        let filling = self.gateway.client().begin().await?;
-        filling.set_writer_id(reader.main().writer_id());
-        ChangeRecorder::share(reader.main(), &filling);
-        Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
-    }
-
-    /// Commits `filling`, the separate KV transaction in which a statement has written newly created tables. Other
-    /// sessions cannot see those tables until the session's own transaction commits.
-    pub async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
-        let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
-        let gateway = Arc::clone(&self.gateway);
-        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
-            let written =
-                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
-            for storage_id in Vec::from_iter(written) {
-                pending.fill(storage_id);
-                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
-            }
-        }
-        let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
-        match Box::pin(filling.commit(options)).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(self.to_sql_error(error)),
-        }
-    }
-
-    /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
-    pub fn to_sql_error(&self, error: kv::Error) -> SqlError {
-        if let kv::Error::AlreadyExists { key } = &error
-            && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
-            && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
-        {
-            return Target::new(Arc::clone(table)).duplicate_key(key);
-        }
-        error.into()
-    }
-
     /// Commits the open transaction, if there is one. The transaction ends even if the commit fails. Fails with 40003
     /// if it is unknown whether the commit succeeded.
     pub(in crate::session) async fn commit(&mut self) -> SqlResult<()> {
@@ -570,11 +439,11 @@ impl Session {
     fn commit_with_notifications(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut ready = self.check_deferred("COMMIT", true).await;
-            if ready.is_ok() && self.has_temporary {
+            if ready.is_ok() && self.names.has_temporary {
                 ready = self.run_commit_actions().boxed().await;
             }
             if ready.is_ok() && self.transaction.routines.origin.is_some() {
-                ready = self.advance_origin().boxed().await;
+                ready = advance_origin(&mut self.transaction()).boxed().await;
             }
             if let Err(error) = ready {
                 self.rollback();
@@ -584,7 +453,7 @@ impl Session {
             let count = notifications.len() as u64;
             let mut last = 0;
             if count > 0 {
-                let written = match self.txn().await {
+                let written = match self.transaction().txn().await {
                     Ok(txn) => Box::pin(notify::write(&txn, &self.backend, notifications)).await,
                     Err(error) => Err(error),
                 };
@@ -632,7 +501,7 @@ impl Session {
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
         self.backend.begins_commit();
-        let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
+        let result = self.transaction().commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
                 self.reset_after_transaction(true);
@@ -660,55 +529,6 @@ impl Session {
                 self.end_aborted(pending.filter(|_| !unknown), queues);
                 Err(error)
             }
-        }
-    }
-
-    async fn commit_txn(
-        &mut self,
-        txn: &Txn,
-        pending: Option<&PendingDdl>,
-        explicit: bool,
-    ) -> SqlResult<Option<Version>> {
-        // Wait for any table lock release that an earlier ROLLBACK TO has started in the background.
-        self.transaction.tables.left().await;
-        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
-        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
-        let mut version = None;
-        if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
-            let database = self.backend.database.id;
-            let changes = pending.changes.stored(database);
-            let (gateway, tables) = (&self.gateway, &self.transaction.tables);
-            let written = async {
-                if changes.roles.is_some() {
-                    store::check_no_restore(gateway.client()).await?;
-                }
-                for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
-                    txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
-                }
-                gateway.write_catalog(txn, &changes, Some(tables.held())).await
-            };
-            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
-        }
-        if let Some(recorder) = ChangeRecorder::of(txn) {
-            recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
-        }
-        if self.transaction.isolation(&self.settings)? == Isolation::Serializable
-            && txn.write_count() > 0
-            && (pending.is_some() || self.has_newer_table(txn))
-        {
-            txn.keep_commit_order();
-        }
-        // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
-        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
-        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
-        let rests_on_rows = pending
-            .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
-        let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
-        let max_commit_ts =
-            (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
-        match txn.commit(CommitOptions { floor, max_commit_ts }).await {
-            Ok(_) => Ok(version),
-            Err(error) => Err(self.to_sql_error(error)),
         }
     }
 
@@ -800,6 +620,65 @@ impl Session {
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
         self.backend.pending.lock().take();
+    }
+
+    /// Commits the open transaction, and with it the origin's new position `lsn`, unless that is zero.
+    pub async fn commit_at_origin(&mut self, lsn: Lsn) -> SqlResult<()> {
+        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = lsn);
+        let outcome = self.commit().await;
+        self.transaction.routines.origin.iter_mut().for_each(|origin| origin.lsn = Lsn::default());
+        outcome
+    }
+}
+
+impl TransactionAccess<'_> {
+    async fn commit_txn(
+        &mut self,
+        txn: &Txn,
+        pending: Option<&PendingDdl>,
+        explicit: bool,
+    ) -> SqlResult<Option<Version>> {
+        // Wait for any table lock release that an earlier ROLLBACK TO has started in the background.
+        self.transaction.tables.left().await;
+        // If the commit is refused at this point, roll back explicitly to release the transaction's row locks.
+        self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
+        let mut version = None;
+        if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
+            let database = self.backend.database.id;
+            let changes = pending.changes.stored(database);
+            let (gateway, tables) = (self.gateway, &self.transaction.tables);
+            let written = async {
+                if changes.roles.is_some() {
+                    store::check_no_restore(gateway.client()).await?;
+                }
+                for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
+                    txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
+                }
+                gateway.write_catalog(txn, &changes, Some(tables.held())).await
+            };
+            version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+        }
+        if let Some(recorder) = ChangeRecorder::of(txn) {
+            recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
+        }
+        if self.transaction.isolation(self.settings)? == Isolation::Serializable
+            && txn.write_count() > 0
+            && (pending.is_some() || self.has_newer_table(txn))
+        {
+            txn.keep_commit_order();
+        }
+        // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
+        // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.
+        let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
+        let rests_on_rows = pending
+            .is_some_and(|pending| !pending.changes.expected.is_empty() || pending.unpublished.iter().any(is_filled));
+        let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
+        let max_commit_ts =
+            (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
+        match txn.commit(CommitOptions { floor, max_commit_ts }).await {
+            Ok(_) => Ok(version),
+            Err(error) => Err(self.view().to_sql_error(error)),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use table::{
 };
 
 use super::Transaction;
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 impl Transaction {
     /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
@@ -32,7 +32,7 @@ impl Transaction {
     }
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Makes sure that `reader` can read these tables even if they were rewritten or truncated after its snapshot, or
     /// fails with 40001. Under AS OF SYSTEM TIME, fails with 55000 if a table's definition has changed since.
     pub async fn make_readable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {

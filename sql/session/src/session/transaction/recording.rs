@@ -1,8 +1,6 @@
 //! The session's part in recording changes for logical decoding ([`table::write::recorder`]): the recorder's catalog,
 //! TRUNCATE, `pg_logical_emit_message`, and tables whose rows are recorded only after they were written.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, LeasedCatalog, Table,
@@ -18,7 +16,7 @@ use proto::{Timestamp, version::Feature};
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 
 use super::Transaction;
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// Maximum bytes of a logical message with its prefix. It must fit into one proposal, like a row.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
@@ -57,14 +55,14 @@ impl Transaction {
     }
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Returns the session's KV transaction with an up-to-date recorder, if the table with this id is published.
     async fn recording_txn(&mut self, table: u32) -> SqlResult<Option<Txn>> {
         if !self.snapshot().publishes(table) {
             return Ok(None);
         }
         let txn = self.locking_txn().await?;
-        self.transaction.update_recorder(&txn, &self.catalog, &self.backend);
+        self.transaction.update_recorder(&txn, self.catalog, self.backend);
         Ok(Some(txn))
     }
 
@@ -88,43 +86,41 @@ impl Session {
         Ok(())
     }
 
-    /// Records the rows of the table with this id after [`Session::postpone_recording`], if it is published now.
+    /// Records the rows of the table with this id after [`Self::postpone_recording`], if it is published now.
     pub(crate) async fn resume_recording(&mut self, table: u32) -> SqlResult<()> {
         let Some(txn) = self.recording_txn(table).await? else { return Ok(()) };
         let was_postponed = ChangeRecorder::of(&txn).is_some_and(|recorder| recorder.include(table));
         let Some(table) = self.snapshot().by_id(table).filter(|_| was_postponed).cloned() else { return Ok(()) };
         self.guard().run(record_contents(&txn, &table)).await
     }
+}
 
-    /// Implements `pg_logical_emit_message`. Returns a position of the change stream that lies just after a
-    /// non-transactional message, or before the commit of a transactional one. Fails with 54000 for a message that is
-    /// too large.
-    pub(crate) async fn emit_message(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
-        let (transactional, prefix, content) = match arguments {
-            [Datum::Bool(transactional), Datum::Text(prefix), Datum::Bytea(content), ..] => {
-                (*transactional, prefix, content.clone())
-            }
-            [Datum::Bool(transactional), Datum::Text(prefix), Datum::Text(content), ..] => {
-                (*transactional, prefix, Bytes::copy_from_slice(content.as_str().as_bytes()))
-            }
-            _ => return Err(SqlError::internal("pg_logical_emit_message has arguments of other types")),
-        };
-        if prefix.as_str().len() + content.len() > MAX_MESSAGE_BYTES {
-            let message = format!("a logical message has at most {MAX_MESSAGE_BYTES} bytes");
-            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+/// Implements `pg_logical_emit_message`. Returns a position of the change stream that lies just after a
+/// non-transactional message, or before the commit of a transactional one. Fails with 54000 for a message that is
+/// too large.
+pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+    let (transactional, prefix, content) = match arguments {
+        [Datum::Bool(transactional), Datum::Text(prefix), Datum::Bytea(content), ..] => {
+            (*transactional, prefix, content.clone())
         }
-        let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
-        let (gateway, database) = (Arc::clone(&self.gateway), self.backend.database.id);
-        gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
-        let txn = if transactional { self.locking_txn().await? } else { gateway.client().begin().await? };
-        ChangeRecorder::attach(&txn, database);
-        ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
-        let position = replication::Lsn::at(match transactional {
-            true => {
-                txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?
-            }
-            false => txn.commit(CommitOptions::default()).await?,
-        });
-        Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()))
+        [Datum::Bool(transactional), Datum::Text(prefix), Datum::Text(content), ..] => {
+            (*transactional, prefix, Bytes::copy_from_slice(content.as_str().as_bytes()))
+        }
+        _ => return Err(SqlError::internal("pg_logical_emit_message has arguments of other types")),
+    };
+    if prefix.as_str().len() + content.len() > MAX_MESSAGE_BYTES {
+        let message = format!("a logical message has at most {MAX_MESSAGE_BYTES} bytes");
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
+    let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
+    let (gateway, database) = (access.gateway, access.backend.database.id);
+    gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+    let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
+    ChangeRecorder::attach(&txn, database);
+    ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
+    let position = replication::Lsn::at(match transactional {
+        true => txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?,
+        false => txn.commit(CommitOptions::default()).await?,
+    });
+    Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()))
 }

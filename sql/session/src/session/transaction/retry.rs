@@ -140,9 +140,7 @@ impl Session {
             active: _,
             copy_in: _,
             deadline: _,
-            has_temporary: _,
-            schema_changes: _,
-            catalog_views: _,
+            names: _,
         } = self;
         let RoutineState {
             unnamed_cursors,

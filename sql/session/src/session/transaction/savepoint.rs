@@ -13,10 +13,15 @@ use ddl::{
 use table::write::recorder::ChangeRecorder;
 
 use super::{ChangedSettings, OpenTransaction, Savepoint, State, Transaction};
-use crate::session::{Session, TransactionStatus, query::run::guarded};
+use crate::session::{Session, TransactionAccess, TransactionStatus, query::run::guarded};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
+
+/// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
+pub(crate) fn block_name(position: usize) -> String {
+    format!("\0{position}")
+}
 
 /// Returns error 3B001 for an unknown savepoint.
 fn no_savepoint(name: &str) -> SqlError {
@@ -51,7 +56,7 @@ impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
     pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
-        let txn = self.locking_txn().await?;
+        let txn = self.transaction().locking_txn().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
@@ -158,9 +163,33 @@ impl Session {
         }
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
-        self.restore_schema(at, restored, moves).await
+        self.transaction().restore_schema(at, restored, moves).await
     }
 
+    /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
+    ///
+    /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
+    /// of those transactions gets a savepoint too.
+    pub(crate) async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
+        let position = self.open(false)?.savepoints.len();
+        self.place_savepoint(block_name(position)).await?;
+        let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
+        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
+            savepoint.fills = fills;
+        }
+        Ok(position)
+    }
+
+    pub(crate) async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
+        let fills = self.open(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
+        for (txn, place) in fills.unwrap_or_default() {
+            txn.roll_back_to(&place).await?;
+        }
+        self.return_to_savepoint(&block_name(position)).await
+    }
+}
+
+impl TransactionAccess<'_> {
     /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
     async fn restore_schema(
         &mut self,
@@ -168,7 +197,7 @@ impl Session {
         restored: Option<PendingDdl>,
         moves: Vec<StorageMove>,
     ) -> SqlResult<()> {
-        let gateway = Arc::clone(&self.gateway);
+        let gateway = Arc::clone(self.gateway);
         let open = self.open(false)?;
         if let Some(now) = &open.pending {
             let (storage, indexes) = now.made_since(restored.as_ref());
@@ -191,7 +220,7 @@ impl Session {
         }
         self.transaction.update_writer_id();
         self.rebase();
-        txn.iter().for_each(|txn| self.transaction.update_recorder(txn, &self.catalog, &self.backend));
+        txn.iter().for_each(|txn| self.transaction.update_recorder(txn, self.catalog, self.backend));
         catalog::user_types::learn(&self.snapshot());
         Ok(())
     }

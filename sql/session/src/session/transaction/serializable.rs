@@ -13,7 +13,7 @@ use proto::wire::SessionStatus;
 use table::write::Isolation;
 
 use super::OpenTransaction;
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -57,14 +57,14 @@ pub(crate) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
     Ok(())
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Takes a safe snapshot for a DEFERRABLE transaction: retries until no concurrent serializable writer can cause an
     /// anomaly with it. Fails with 57014 if the wait is cancelled.
     pub(crate) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
         loop {
             let txn = self.locking_txn().await?.with_late_snapshot().await?;
             self.backend.set_read_only();
-            let waited = self.guard().run(wait_for_writers(&self.gateway, &self.backend, &txn)).await;
+            let waited = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
             self.backend.set_safe_snapshot_blockers(Vec::new());
             waited?;
             if txn.make_snapshot_safe() {

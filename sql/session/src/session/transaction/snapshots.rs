@@ -8,7 +8,7 @@ use gateway::{Gateway, backend::Backend};
 use proto::Timestamp;
 use table::write::Isolation;
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 fn identifier(pid: u32, ts: Timestamp) -> String {
     format!("{pid:08X}-{:016X}-1", ts.0)
@@ -19,7 +19,7 @@ fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
     Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
     pub(crate) async fn export_snapshot(&mut self) -> SqlResult<String> {
         let open = self.open(false)?;

@@ -13,11 +13,18 @@ use catalog::{
     table_locks::Mode,
 };
 use ddl::PendingDdl;
-use gateway::table_locks::{TableLockRequest, WeakLockRequest, not_available};
+use executor::plan_cache::CachedQuery;
+use gateway::{
+    table_locks::{TableLockRequest, WeakLockRequest, not_available},
+    thread,
+};
 use pg::ddl::Lock;
 
 use super::{State, Transaction};
-use crate::session::{Session, protocol::portal::RunningStatement, query::run::guarded};
+use crate::session::{
+    TransactionAccess,
+    protocol::portal::{PreparedStatement, RunningStatement},
+};
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
 /// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.
@@ -87,7 +94,7 @@ impl Transaction {
     }
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     /// Runs LOCK TABLE. Fails with 25P01 outside of a transaction block, and with 55P03 if NOWAIT would have to wait.
     pub(crate) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.transaction.in_block() {
@@ -101,7 +108,7 @@ impl Session {
         let lock_request = TableLockRequest { wait: !lock.nowait, ..self.settings.lock_request(sql) };
         for target in &lock.tables {
             let lease = self.catalog.held();
-            guarded(self, lease).await?;
+            self.guard().run(lease).await?;
             let mut locked = Vec::new();
             // Resolve the name again after locking, until the result is stable. Another session may have dropped or
             // replaced a relation during the lock wait.
@@ -111,7 +118,7 @@ impl Session {
                     break;
                 }
                 for (id, name) in &targets {
-                    if !is_uncommitted(&self.catalog, *id) {
+                    if !is_uncommitted(self.catalog, *id) {
                         self.lock_table_by_id(*id, name, mode, &lock_request).await?;
                     }
                 }
@@ -134,7 +141,7 @@ impl Session {
             let snapshot = self.snapshot();
             let fence = Arc::clone(&self.transaction.fence);
             let is_missing =
-                |(id, mode): &(u32, Mode)| !is_uncommitted(&self.catalog, *id) && !fence.held(*id).cover(*mode);
+                |(id, mode): &(u32, Mode)| !is_uncommitted(self.catalog, *id) && !fence.held(*id).cover(*mode);
             let missing: Vec<(u32, Mode)> = needed_locks(&snapshot).into_iter().filter(is_missing).collect();
             if missing.is_empty() {
                 return Ok(());
@@ -156,7 +163,7 @@ impl Session {
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
             let id = pg::oids::object_of(key.1).or_else(|| pg::oids::table_of(key.1));
-            id.is_none_or(|id| !is_uncommitted(&self.catalog, id))
+            id.is_none_or(|id| !is_uncommitted(self.catalog, id))
                 && earlier.as_ref().is_none_or(|earlier| !earlier.changes.protections.contains_key(*key))
         });
         let mut objects = Vec::from_iter(&pending.changes.put_objects);
@@ -180,11 +187,11 @@ impl Session {
         let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
         let txn = self.locking_txn().await?;
         let lock = self.settings.lock_request(tag).row_lock(kv::RowLockMode::Update);
-        guarded(self, async {
+        let locking = async {
             txn.lock_rows(&keys, &lock).await?;
             tables.reach_version(store::version(&client.begin().await?).await?).await
-        })
-        .await?;
+        };
+        self.guard().run(locking).await?;
         let (newest, newest_of_database) = (self.catalog.current(), self.catalog.of(database));
         let is_known =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
@@ -216,7 +223,7 @@ impl Session {
         let (txn, entering) = futures::future::join(self.locking_txn(), client.begin()).await;
         let (txn, entering) = (txn?, entering?);
         fence.wants(Some((table, mode)));
-        let taken = guarded(self, tables.take((&txn, entering), &fence, (table, mode), lock_request)).await;
+        let taken = self.guard().run(tables.take((&txn, entering), &fence, (table, mode), lock_request)).await;
         fence.wants(None);
         fence.check()?;
         if taken? { Ok(()) } else { Err(not_available(name)) }
@@ -250,9 +257,76 @@ impl Session {
         let txn = self.locking_txn().await?;
         let request = WeakLockRequest { table, mode, held: fence.held(table) };
         fence.wants(Some((table, mode)));
-        let waited = guarded(self, tables.wait(&txn, request, lock_request)).await;
+        let waited = self.guard().run(tables.wait(&txn, request, lock_request)).await;
         fence.wants(None);
         waited
+    }
+
+    /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
+    /// out of date. The caller must then resolve the tables again and retry.
+    pub async fn try_lock_tables(
+        &mut self,
+        tables: &[(u32, Mode)],
+        catalog: &CatalogSnapshot,
+        sql: &str,
+    ) -> SqlResult<bool> {
+        match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), self.catalog)? {
+            FenceOutcome::Yes => return Ok(true),
+            FenceOutcome::Blocked(table, mode) => {
+                let lock_request = self.settings.lock_request(sql);
+                Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
+            }
+            FenceOutcome::Stale => {}
+        }
+        self.rebase();
+        Ok(false)
+    }
+
+    /// Locks additional tables that a statement needs while it is already running. Retries until the locks are granted,
+    /// without replanning the statement if the catalog changes meanwhile.
+    pub(crate) async fn lock_more_tables(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
+        while !self.try_lock_tables(tables, &self.snapshot(), sql).await? {}
+        Ok(())
+    }
+
+    /// Locks the tables that a query names, and checks the user's privileges. Returns `false` if the catalog has
+    /// changed so that the query must be analysed again.
+    pub(crate) fn lock_query(&mut self, query: &CachedQuery) -> SqlResult<bool> {
+        self.open(false)?;
+        if !self.lock_while_valid(query, &query.locks)? {
+            return Ok(false);
+        }
+        Ok(query.statement().check_privileges().map(|()| true)?)
+    }
+
+    pub(crate) fn lock_while_valid(&mut self, query: &CachedQuery, locks: &[(u32, Mode)]) -> SqlResult<bool> {
+        loop {
+            let catalog = self.snapshot();
+            if !query.is_valid(&catalog) {
+                return Ok(false);
+            }
+            if self.transaction.enter_fence(locks, &catalog, self.transaction.is_past(), self.catalog)?
+                == FenceOutcome::Yes
+                || thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))??
+            {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
+    /// snapshot.
+    pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
+        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
+        tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
+        let mut catalog = self.snapshot();
+        if self.snapshot_before_wait().await?.is_some() {
+            self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
+        }
+        while !self.try_lock_tables(&tables, &catalog, &prepared.sql).await? {
+            catalog = self.snapshot();
+        }
+        Ok(())
     }
 }
 

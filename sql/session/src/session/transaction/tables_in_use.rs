@@ -39,7 +39,7 @@ impl Session {
         for ((table, index), values) in unique_values {
             let Some(table) = before.by_id(table) else { continue };
             let Some(index) = table.indexes.iter().find(|descriptor| descriptor.id == index) else { continue };
-            let (reader, _) = self.reader().await?;
+            let (reader, _) = self.transaction().reader().await?;
             let reader = reader.at_fresh_snapshot();
             if self.guard().run(has_duplicate(reader.txn(table.storage_id), table, index, values)).await? {
                 checks.insert(table.id);
@@ -84,7 +84,7 @@ impl Session {
     /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
     async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
         gateway::thread::enter().await?;
-        let (target, reader) = (&Target::of(table), self.reader().await?.0.at_fresh_snapshot());
+        let (target, reader) = (&Target::of(table), self.transaction().reader().await?.0.at_fresh_snapshot());
         let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
         for index in &target.indexes {
             let search = ExclusionSearch { target, index, evaluator };

@@ -34,7 +34,7 @@ impl Session {
         if with_triggers(self).is_empty() {
             return self.schema_change(change, single).await;
         }
-        self.begin_schema_change(change).await?;
+        self.transaction().begin_schema_change(change).await?;
         let tables = with_triggers(self);
         self.fire_truncate(&tables, Timing::BeforeStatement)?;
         let done = self.schema_change(change, false).await?;

@@ -21,7 +21,12 @@ use pg::{
 };
 
 use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, protocol::portal::RunningStatement, settings::SEARCH_PATH};
+use crate::session::{
+    Session, TransactionAccess,
+    functions::large_objects::{change_large_object_access, disown_large_objects},
+    protocol::portal::RunningStatement,
+    settings::SEARCH_PATH,
+};
 
 impl UtilityStatement for AccessStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
@@ -47,70 +52,6 @@ impl UtilityStatement for AccessStatement {
 }
 
 impl Session {
-    /// Applies one change of privileges, owners or policies to `pending`. Returns the command tag.
-    pub(in crate::session) async fn change_access(
-        &mut self,
-        pending: &mut PendingDdl,
-        change: &AccessChange,
-    ) -> SqlResult<&'static str> {
-        if let Some(tag) = self.change_large_object_access(change).await? {
-            return Ok(tag);
-        }
-        let (catalog, session_snapshot) = (Arc::clone(&pending.catalog), self.session_snapshot());
-        let oid = |name: &RoleName| roles::resolve(&catalog, name);
-        Ok(match change {
-            AccessChange::Acl(change, objects) => {
-                self.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
-                if change.grants { "GRANT" } else { "REVOKE" }
-            }
-            AccessChange::Defaults { roles, schemas, change } => {
-                grant::alter_defaults(pending, roles, schemas, change)?;
-                "ALTER DEFAULT PRIVILEGES"
-            }
-            AccessChange::Owner { class, name, if_exists, to } => {
-                match grant::resolve(&catalog, *class, name, &session_snapshot) {
-                    Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
-                        self.outbox.add_notice(SqlError::notice(
-                            Severity::Notice,
-                            SqlState::SUCCESS,
-                            format!("{}, skipping", error.message),
-                        ));
-                    }
-                    found => {
-                        for object in found? {
-                            self.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
-                        }
-                    }
-                }
-                class.alter_tag()
-            }
-            AccessChange::Reassign(roles, to) => {
-                roles.iter().try_for_each(|role| owner::reassign(pending, oid(role)?, oid(to)?))?;
-                for role in roles {
-                    self.disown_large_objects(oid(role)?, Some(oid(to)?)).await?;
-                }
-                "REASSIGN OWNED"
-            }
-            AccessChange::RevokeAll(roles) => {
-                roles.iter().try_for_each(|role| grant::revoke_all(pending, oid(role)?))?;
-                for role in roles {
-                    self.disown_large_objects(oid(role)?, None).await?;
-                }
-                "DROP OWNED"
-            }
-            AccessChange::Policy(statement) => {
-                let gateway = Arc::clone(&self.gateway);
-                self.outbox.add_notices(policy::run(&gateway, pending, statement, &session_snapshot).await?);
-                match statement.action {
-                    PolicyAction::Create { .. } => "CREATE POLICY",
-                    PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",
-                    PolicyAction::Comment(_) => "COMMENT",
-                    PolicyAction::Drop { .. } => "DROP POLICY",
-                }
-            }
-        })
-    }
-
     async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
         let request = owned_objects(&self.snapshot(), roles, cascade)?;
         self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
@@ -151,7 +92,7 @@ impl Session {
 
     /// Runs statements as another role, with these settings.
     async fn run_as(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
-        let depth = self.enter_frame(settings, Some(role))?;
+        let depth = self.settings_editor().enter_frame(settings, Some(role))?;
         let mut result = Ok(0);
         for text in statements {
             if result.is_ok() {
@@ -161,6 +102,69 @@ impl Session {
         self.settings.leave_frames(depth);
         result.map(drop).map_err(SqlError::without_position)
     }
+}
+
+/// Applies one change of privileges, owners or policies to `pending`. Returns the command tag.
+pub(crate) async fn change_access(
+    access: &mut TransactionAccess<'_>,
+    pending: &mut PendingDdl,
+    change: &AccessChange,
+) -> SqlResult<&'static str> {
+    if let Some(tag) = change_large_object_access(access, change).await? {
+        return Ok(tag);
+    }
+    let (catalog, session_snapshot) = (Arc::clone(&pending.catalog), access.view().session_snapshot());
+    let oid = |name: &RoleName| roles::resolve(&catalog, name);
+    Ok(match change {
+        AccessChange::Acl(change, objects) => {
+            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
+            if change.grants { "GRANT" } else { "REVOKE" }
+        }
+        AccessChange::Defaults { roles, schemas, change } => {
+            grant::alter_defaults(pending, roles, schemas, change)?;
+            "ALTER DEFAULT PRIVILEGES"
+        }
+        AccessChange::Owner { class, name, if_exists, to } => {
+            match grant::resolve(&catalog, *class, name, &session_snapshot) {
+                Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
+                    access.outbox.add_notice(SqlError::notice(
+                        Severity::Notice,
+                        SqlState::SUCCESS,
+                        format!("{}, skipping", error.message),
+                    ));
+                }
+                found => {
+                    for object in found? {
+                        access.outbox.add_notices(owner::alter(pending, &object, oid(to)?)?);
+                    }
+                }
+            }
+            class.alter_tag()
+        }
+        AccessChange::Reassign(roles, to) => {
+            roles.iter().try_for_each(|role| owner::reassign(pending, oid(role)?, oid(to)?))?;
+            for role in roles {
+                disown_large_objects(access, oid(role)?, Some(oid(to)?)).await?;
+            }
+            "REASSIGN OWNED"
+        }
+        AccessChange::RevokeAll(roles) => {
+            roles.iter().try_for_each(|role| grant::revoke_all(pending, oid(role)?))?;
+            for role in roles {
+                disown_large_objects(access, oid(role)?, None).await?;
+            }
+            "DROP OWNED"
+        }
+        AccessChange::Policy(statement) => {
+            access.outbox.add_notices(policy::run(access.gateway, pending, statement, &session_snapshot).await?);
+            match statement.action {
+                PolicyAction::Create { .. } => "CREATE POLICY",
+                PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",
+                PolicyAction::Comment(_) => "COMMENT",
+                PolicyAction::Drop { .. } => "DROP POLICY",
+            }
+        }
+    })
 }
 
 /// Returns the objects that DROP OWNED drops.

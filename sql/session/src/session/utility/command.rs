@@ -1,4 +1,4 @@
-//! Runs schema changes, SET, PREPARE and EXECUTE.
+//! Runs schema changes: their privileges, locks, retries, and what they add to the transaction.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use catalog::{
     error::{Severity, SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
-    types::{Datum, FormatSettings},
+    types::FormatSettings,
 };
 use ddl::{
     PendingDdl,
@@ -24,23 +24,22 @@ use ddl::{
     table::{alter_table, materialized, rewrite::LateLock, truncate},
 };
 use futures::FutureExt;
-use pg::{access::AccessChange, ddl::Ddl, settings::SetStatement};
-use syntax::{
-    ExecuteArgument, ExecuteStatement, InnerStatement, PrepareStatement,
-    scalar::{CompileError, Compiler, StatementInputs},
+use pg::{
+    access::AccessChange,
+    ddl::{Ddl, SubscriptionStatement},
 };
 use table::write::Isolation;
 
-use crate::{
-    plan::PlanKind,
-    session::{
-        Session,
-        functions::{is_transaction_mode, xid},
-        host::{evaluator::SessionEvaluator, tables::PreparedSource},
-        protocol::portal::{Portal, PreparedStatement, RunningStatement},
-        settings::Settings,
-        transaction::{self, retry::Checkpoint},
+use super::{access::change_access, subscription::change_subscription};
+use crate::session::{
+    Session, TransactionAccess,
+    functions::{
+        large_objects::{check_roles_without_large_objects, comment_on_large_object},
+        xid,
     },
+    host::evaluator::SessionEvaluator,
+    protocol::portal::RunningStatement,
+    transaction::retry::Checkpoint,
 };
 
 /// A statement that changes the schema.
@@ -107,128 +106,6 @@ pub(crate) async fn update_derived_objects(
 }
 
 impl Session {
-    pub(super) fn reset_all(&mut self) {
-        self.schema_changes += 1;
-        self.transaction.before_setting(&self.settings);
-        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
-            changed.committed.reset_all(&self.settings);
-        }
-        let changes = self.settings.reset_all();
-        self.outbox.add_parameter_changes(changes);
-    }
-
-    /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
-    pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
-        if !single {
-            // Open the implicit transaction, so that the change is rolled back if a later statement fails.
-            self.open(false)?;
-        }
-        if set.local && !self.can_set_local(single)? {
-            return Ok(());
-        }
-        match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
-            (Some(name), value) if is_transaction_mode(name) => {
-                let value = value
-                    .map_or_else(|| Settings::default().show(name).map(str::to_owned), |value| Ok(value.to_owned()))?;
-                let applies = self.transaction.in_block()
-                    || self.transaction.is_in_function()
-                    || transaction::in_implicit_block(&self.backend);
-                self.set_transaction_mode(name, &value, applies)
-            }
-            (Some(name), value) => self.assign_setting(name, value, set.local),
-            (None, _) => {
-                self.reset_all();
-                Ok(())
-            }
-        }
-    }
-
-    /// Validates the value of a setting that is a mode of the transaction, such as `transaction_isolation`. With
-    /// `applies`, also changes the open transaction.
-    pub(crate) fn set_transaction_mode(&mut self, name: &str, value: &str, applies: bool) -> SqlResult<()> {
-        let mut checked = Settings::default();
-        checked.set(name, value)?;
-        match checked.spelling(name).as_str() {
-            _ if !applies => Ok(()),
-            "transaction_isolation" => self.open(false)?.set_isolation(Isolation::named(checked.show(name)?)?),
-            "transaction_read_only" => self.set_read_only(checked.is_on(name)),
-            _ => self.open(false)?.set_deferrable(checked.is_on(name)),
-        }
-    }
-
-    /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(crate) async fn bind_execute_arguments(
-        &mut self,
-        execute: &ExecuteStatement,
-    ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
-        let ExecuteStatement { name, arguments } = execute;
-        let prepared = self.prepared_statement(name)?;
-        let types = &prepared.plan.param_types;
-        if arguments.len() != types.len() {
-            return Err(SqlError::syntax(format!("wrong number of parameters for prepared statement \"{name}\""))
-                .with_detail(format!("Expected {} parameters but got {}.", types.len(), arguments.len())));
-        }
-        let mut params = Vec::with_capacity(arguments.len());
-        let now_us = self.gateway.config().clock.wall_us() as i64;
-        for (argument, pg_type) in arguments.iter().zip(types) {
-            let scalar = match argument {
-                ExecuteArgument::Tree(expr) => {
-                    Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter")
-                }
-                ExecuteArgument::Text(_) => Err(CompileError::Unknown),
-            };
-            params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
-                Ok(scalar) => scalar.eval(&syntax::scalar::Env {
-                    row: &[],
-                    params: &[],
-                    now_us,
-                    settings: &self.settings.format,
-                })?,
-                Err(error)
-                    if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::DATATYPE_MISMATCH].contains(&error.sqlstate) =>
-                {
-                    return Err(error);
-                }
-                Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
-            });
-        }
-        Ok((prepared, params))
-    }
-
-    /// Runs an SQL EXECUTE, which is the statement of the portal `outer`.
-    pub(crate) async fn execute_prepared(
-        &mut self,
-        execute: &ExecuteStatement,
-        outer: &mut Portal,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
-        let (prepared, params) = self.bind_execute_arguments(execute).await?;
-        let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
-        if !runs {
-            return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
-        }
-        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
-        let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
-        let started = self.start_portal(&mut portal, single).await;
-        outer.rule_rows = portal.rule_rows;
-        started
-    }
-
-    /// Runs PREPARE: plans the inner statement and stores it under its name.
-    pub(crate) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
-        let InnerStatement { sql, at, command } = &prepare.inner;
-        let catalog = self.snapshot();
-        let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
-        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
-        // PostgreSQL shows the client's whole message as the text of a prepared statement.
-        let message = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
-        let prepared = prepared.map_err(|error| error.shifted(*at))?;
-        let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
-        self.statements.add(&prepare.name, prepared, || PreparedSource::new(&message, true, &self.gateway))?;
-        Ok(RunningStatement::done("PREPARE"))
-    }
-
     /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
     /// after a conflict.
     pub(crate) async fn schema_change(
@@ -266,6 +143,263 @@ impl Session {
         self.guard().run(pause).await
     }
 
+    pub(crate) async fn change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<&'static str> {
+        // Only what the attempts themselves do can keep the statement from being repeated.
+        let (checkpoint, had_effect) = (self.checkpoint(), std::mem::take(&mut self.transaction.has_lasting_effect));
+        let mut attempts = 1;
+        let changed = loop {
+            match self.try_change_schema(statement, single).await.transpose() {
+                Some(changed) => break changed,
+                None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
+                None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
+            }
+            self.discard_notices(&checkpoint);
+        };
+        self.transaction.has_lasting_effect |= had_effect;
+        changed
+    }
+
+    /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
+    /// changed the same objects or privileges meanwhile; the caller must then retry.
+    async fn try_change_schema(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<Option<&'static str>> {
+        gateway::thread::enter().await?;
+        let late_lock = match single {
+            true => self.transaction().begin_online_schema_change(statement).await?,
+            false => self.transaction().begin_schema_change(statement).await.map(|()| None)?,
+        };
+        let txn = self.open(false)?.txn.clone();
+        self.transaction().rebase();
+        let base = self.catalog.of(self.backend.database.id);
+        let keeps_snapshot =
+            matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
+                && !self.open(false)?.is_only_for_locks;
+        let (settings, locks_late) = (self.view().timed_settings(), late_lock.is_some());
+        let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
+        let transaction =
+            DdlTransaction { snapshot, txn, late_lock, ..self.transaction().ddl_transaction(&settings, single) };
+        let open = self.open(false)?;
+        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+        let searched = self.view().search_path_and_role(&pending.catalog, true);
+        Arc::make_mut(&mut pending.catalog).search(searched);
+        pending.session_snapshot = Arc::new(self.view().session_snapshot());
+        let before = Arc::clone(&pending.catalog);
+        statement.authorize(&before)?;
+        // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
+        // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
+        if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
+            self.check_tables_not_in_use(Some(ddl), &before, &pending, "ALTER TABLE").boxed().await?;
+        }
+        let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
+        // A failed statement may already have registered a changed type, so restore the old type definitions.
+        let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
+        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
+            if !pending.changes.put_objects.is_empty() {
+                catalog::user_types::learn(&before);
+            }
+        })?;
+        update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
+        let features = ddl::cluster_version::gated_features(&before, &pending);
+        self.gateway.check_cluster_version(&features).boxed().await?;
+        ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
+        let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
+        self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
+        if !self.transaction().lock_records(&pending, tag).boxed().await? {
+            return self.transaction().discard_schema_changes(pending, &before).map(|()| None);
+        }
+        self.transaction().keep_schema_changes(pending)?;
+        if let Some(Ddl::Truncate(truncate)) = ddl {
+            self.transaction().record_truncate(&before, truncate).boxed().await?;
+        }
+        if self.transaction.in_block() && self.open(false)?.txn.is_some() {
+            xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
+        }
+        if locks_late {
+            // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
+            // rewrite was needed.
+            self.transaction().lock_changed_tables(&statement).await?;
+        }
+        Ok(Some(tag))
+    }
+
+    /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
+    pub(crate) async fn apply_schema_change(
+        &mut self,
+        pending: &mut PendingDdl,
+        statement: SchemaStatement<'_>,
+        transaction: DdlTransaction<'_>,
+    ) -> SqlResult<&'static str> {
+        let (gateway, session_snapshot) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let (tag, notices) = match statement {
+            SchemaStatement::Ddl(statement, _) => {
+                let mut earlier = Vec::new();
+                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
+                self.outbox.add_notices(earlier);
+                (statement.tag(), applied?)
+            }
+            SchemaStatement::Drop(request) => {
+                ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
+                let request = Request::read(&pending.catalog, sql)?;
+                (tag, ddl::drop::run(&gateway, pending, request, &transaction).await?)
+            }
+            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
+                let before = Arc::clone(&pending.catalog);
+                self.define_object(pending, sql, tag).await?;
+                let evaluator = SessionEvaluator::new(self);
+                let before_scan = |table: u32| evaluator.before_scan(table);
+                let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
+                return alter.follow(place, pending, &before).await.map(|()| tag);
+            }
+            SchemaStatement::Define(sql, tag @ "COMMENT")
+                if let Some((name, text)) = object::large_object_comment(sql) =>
+            {
+                return comment_on_large_object(&mut self.transaction(), &name, &text).await.map(|()| tag);
+            }
+            SchemaStatement::Define(sql, tag) => return self.define_object(pending, sql, tag).await.map(|()| tag),
+            SchemaStatement::Access(change) => return change_access(&mut self.transaction(), pending, change).await,
+            SchemaStatement::Publication(statement) => {
+                (statement.tag(), publication::run(&gateway, pending, statement).await?)
+            }
+            SchemaStatement::EventTrigger(statement) => {
+                return ddl::object::event_trigger::run(&gateway, pending, statement).await;
+            }
+            SchemaStatement::Subscription(statement, tables) => {
+                return change_subscription(&mut self.transaction(), pending, statement, tables).await;
+            }
+            SchemaStatement::Role(statement) => change_roles(&mut self.transaction(), pending, statement).await?,
+            SchemaStatement::Database(statement) => {
+                let all = self.catalog.current();
+                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
+            }
+            SchemaStatement::Materialized(change) => {
+                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
+            }
+            SchemaStatement::Domain(alter) => {
+                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
+                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
+                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
+            }
+        };
+        self.outbox.add_notices(notices);
+        Ok(tag)
+    }
+
+    /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
+    async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
+        let schema = self.view().temporary_schema();
+        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
+        let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
+        // Triggers and rules are created in the schema of their table.
+        let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
+        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
+            true => all.clone(),
+            false => pending.catalog.searched().path.to_vec(),
+        };
+        // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
+        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
+        if makes
+            && ((has_body && all.contains(&schema)) || catalog::snapshot::directory::words(sql).contains("pg_temp"))
+            && !schemas.contains(&schema)
+        {
+            schemas.push(schema.clone());
+        }
+        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
+        if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
+            self.settings_editor().check_routine_settings(sql, check_bodies && makes)?;
+        }
+        let schemas = pending.catalog.searched().with_builtins(schemas);
+        let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.view().session_snapshot() };
+        let sql = temporary.as_deref().unwrap_or(sql);
+        let mut defined = object::define(&self.gateway, pending, sql, &session_snapshot).await;
+        let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
+        // A view over temporary tables becomes temporary too.
+        if unknown
+            && self.names.has_temporary
+            && temporary.is_none()
+            && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
+            && let Ok(notices) =
+                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..session_snapshot })
+                    .await
+        {
+            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
+            defined = Ok(std::iter::once(notice).chain(notices).collect());
+        }
+        self.outbox.add_notices(defined?);
+        self.names.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
+        Ok(())
+    }
+
+    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
+    /// which the client gets even if the statement fails.
+    async fn apply_ddl(
+        &mut self,
+        transaction: DdlTransaction<'_>,
+        pending: &mut PendingDdl,
+        statement: &Ddl,
+        earlier: &mut Vec<SqlError>,
+    ) -> SqlResult<Vec<SqlError>> {
+        let schema = match statement {
+            Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            _ => None,
+        };
+        if schema.is_some_and(|schema| schema == self.view().temporary_schema()) {
+            self.settings.check_unrestricted("create temporary table")?;
+            self.names.has_temporary = true;
+        }
+        let (gateway, session_snapshot) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let counters = Arc::clone(&self.transaction.cumulative.counters);
+        let evaluator = match statement {
+            Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
+                SessionEvaluator::for_indexes(self, table)
+            }
+            _ => SessionEvaluator::new(self),
+        };
+        let before_scan = |table: u32| evaluator.before_scan(table);
+        let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
+        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
+        match statement {
+            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
+            Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
+            Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
+            Ddl::CreateIndex(create) => {
+                Box::pin(ddl::partition::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
+            }
+            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
+            Ddl::Truncate(statement) => {
+                let before = Arc::clone(&pending.catalog);
+                let notices = truncate::truncate(gateway, pending, statement).await?;
+                for table in &pending.changes.put {
+                    if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
+                        counters.truncated(catalog::oids::of(table.id));
+                    }
+                }
+                Ok(notices)
+            }
+            Ddl::RebuildKeys(name) => Box::pin(ddl::table::rewrite::rebuild_keys(gateway, pending, name, transaction))
+                .await
+                .map(|()| Vec::new()),
+        }
+    }
+
+    /// Changes a subscription in the catalog, for its own worker. Asks the publisher for nothing. With `single` the
+    /// change is committed, and otherwise it joins the open transaction.
+    pub async fn alter_subscription(&mut self, statement: &SubscriptionStatement, single: bool) -> SqlResult<()> {
+        self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop)
+    }
+}
+
+impl TransactionAccess<'_> {
     /// Takes the table locks that a schema change needs.
     async fn lock_changed_tables(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
@@ -325,12 +459,8 @@ impl Session {
             self.lock_tables_for("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
                 let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
-                return Ok(Some(LateLock {
-                    tables,
-                    fence,
-                    txn: self.locking_txn().await?,
-                    ask: self.settings.lock_request(sql),
-                }));
+                let txn = self.locking_txn().await?;
+                return Ok(Some(LateLock { tables, fence, txn, ask: self.settings.lock_request(sql) }));
             }
         }
         self.lock_changed_tables(&statement).await.map(|()| None)
@@ -356,91 +486,6 @@ impl Session {
         statement.authorize(&self.snapshot())
     }
 
-    pub(crate) async fn change_schema(
-        &mut self,
-        statement: SchemaStatement<'_>,
-        single: bool,
-    ) -> SqlResult<&'static str> {
-        // Only what the attempts themselves do can keep the statement from being repeated.
-        let (checkpoint, had_effect) = (self.checkpoint(), std::mem::take(&mut self.transaction.has_lasting_effect));
-        let mut attempts = 1;
-        let changed = loop {
-            match self.try_change_schema(statement, single).await.transpose() {
-                Some(changed) => break changed,
-                None if attempts < MAX_DDL_RETRIES && !self.transaction.has_lasting_effect => attempts += 1,
-                None => break Err(SqlError::serialization("Other sessions changed the same objects.")),
-            }
-            self.discard_notices(&checkpoint);
-        };
-        self.transaction.has_lasting_effect |= had_effect;
-        changed
-    }
-
-    /// Makes one attempt to run a schema change, and returns its command tag. Returns `None` if another transaction has
-    /// changed the same objects or privileges meanwhile; the caller must then retry.
-    async fn try_change_schema(
-        &mut self,
-        statement: SchemaStatement<'_>,
-        single: bool,
-    ) -> SqlResult<Option<&'static str>> {
-        gateway::thread::enter().await?;
-        let late_lock = match single {
-            true => self.begin_online_schema_change(statement).await?,
-            false => self.begin_schema_change(statement).await.map(|()| None)?,
-        };
-        let txn = self.open(false)?.txn.clone();
-        self.rebase();
-        let base = self.catalog.of(self.backend.database.id);
-        let keeps_snapshot =
-            matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && !self.open(false)?.is_only_for_locks;
-        let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
-        let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
-        let transaction = DdlTransaction { snapshot, txn, late_lock, ..self.ddl_transaction(&settings, single) };
-        let open = self.open(false)?;
-        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
-        let searched = self.search_path_and_role(&pending.catalog, true);
-        Arc::make_mut(&mut pending.catalog).search(searched);
-        pending.session_snapshot = Arc::new(self.session_snapshot());
-        let before = Arc::clone(&pending.catalog);
-        statement.authorize(&before)?;
-        // Refuse ALTER TABLE up front if the table has deferred constraint checks pending. Otherwise a table rewrite
-        // could fail with the wrong error, on duplicates that a deferred constraint temporarily allows.
-        if let SchemaStatement::Ddl(ddl @ Ddl::AlterTable(_), _) = statement {
-            self.check_tables_not_in_use(Some(ddl), &before, &pending, "ALTER TABLE").boxed().await?;
-        }
-        let applied = self.apply_schema_change(&mut pending, statement, transaction).boxed().await;
-        // A failed statement may already have registered a changed type, so restore the old type definitions.
-        let applied = applied.and_then(|tag| ddl::table::typed_table::check_types(&before, &pending).map(|()| tag));
-        let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
-            if !pending.changes.put_objects.is_empty() {
-                catalog::user_types::learn(&before);
-            }
-        })?;
-        update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
-        let features = ddl::cluster_version::gated_features(&before, &pending);
-        self.gateway.check_cluster_version(&features).boxed().await?;
-        ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
-        let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
-        self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;
-        if !self.lock_records(&pending, tag).boxed().await? {
-            return self.discard_schema_changes(pending, &before).map(|()| None);
-        }
-        self.keep_schema_changes(pending)?;
-        if let Some(Ddl::Truncate(truncate)) = ddl {
-            self.record_truncate(&before, truncate).boxed().await?;
-        }
-        if self.transaction.in_block() && self.open(false)?.txn.is_some() {
-            xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
-        }
-        if locks_late {
-            // The ACCESS EXCLUSIVE lock was postponed to the end of an online table rewrite. Take it now, in case no
-            // rewrite was needed.
-            self.lock_changed_tables(&statement).await?;
-        }
-        Ok(Some(tag))
-    }
-
     /// Returns the context of a schema change that reads only committed rows, and evaluates expressions without the
     /// session. `single` means that the statement is its own transaction.
     pub(crate) fn ddl_transaction<'a>(&self, settings: &'a FormatSettings, single: bool) -> DdlTransaction<'a> {
@@ -452,7 +497,7 @@ impl Session {
             settings: settings.clone(),
             lock_timeout: self.settings.typed.lock_timeout,
             guard: self.guard(),
-            backend: Arc::clone(&self.backend),
+            backend: Arc::clone(self.backend),
             late_lock: None,
             before_scan: &|_: u32| Ok(()),
         }
@@ -476,14 +521,9 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the session's format settings, with the transaction's start time as the current time.
-    pub fn timed_settings(&self) -> FormatSettings {
-        self.settings_at(self.now_us())
-    }
-
     /// Makes a statement's schema changes the transaction's pending changes.
     pub(crate) fn keep_schema_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
-        self.schema_changes += 1;
+        self.names.schema_changes += 1;
         catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
         open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
@@ -493,184 +533,20 @@ impl Session {
         }
         Ok(())
     }
+}
 
-    /// Runs a DDL statement, adding its changes to the uncommitted schema changes `pending`. Returns the command tag.
-    pub(crate) async fn apply_schema_change(
-        &mut self,
-        pending: &mut PendingDdl,
-        statement: SchemaStatement<'_>,
-        transaction: DdlTransaction<'_>,
-    ) -> SqlResult<&'static str> {
-        let (gateway, session_snapshot) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
-        let (tag, notices) = match statement {
-            SchemaStatement::Ddl(statement, _) => {
-                let mut earlier = Vec::new();
-                let applied = self.apply_ddl(transaction, pending, statement, &mut earlier).await;
-                self.outbox.add_notices(earlier);
-                (statement.tag(), applied?)
-            }
-            SchemaStatement::Drop(request) => {
-                ("DROP", ddl::drop::run(&gateway, pending, request.clone(), &transaction).await?)
-            }
-            SchemaStatement::Define(sql, tag) if tag.starts_with("DROP") => {
-                let request = Request::read(&pending.catalog, sql)?;
-                (tag, ddl::drop::run(&gateway, pending, request, &transaction).await?)
-            }
-            SchemaStatement::Define(sql, tag @ "ALTER TYPE") if let Some(alter) = AlterStoredType::of(sql) => {
-                let before = Arc::clone(&pending.catalog);
-                self.define_object(pending, sql, tag).await?;
-                let evaluator = SessionEvaluator::new(self);
-                let before_scan = |table: u32| evaluator.before_scan(table);
-                let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
-                return alter.follow(place, pending, &before).await.map(|()| tag);
-            }
-            SchemaStatement::Define(sql, tag @ "COMMENT")
-                if let Some((name, text)) = object::large_object_comment(sql) =>
-            {
-                return self.comment_on_large_object(&name, &text).await.map(|()| tag);
-            }
-            SchemaStatement::Define(sql, tag) => return self.define_object(pending, sql, tag).await.map(|()| tag),
-            SchemaStatement::Access(change) => return self.change_access(pending, change).await,
-            SchemaStatement::Publication(statement) => {
-                (statement.tag(), publication::run(&gateway, pending, statement).await?)
-            }
-            SchemaStatement::EventTrigger(statement) => {
-                return ddl::object::event_trigger::run(&gateway, pending, statement).await;
-            }
-            SchemaStatement::Subscription(statement, tables) => {
-                return self.change_subscription(pending, statement, tables).await;
-            }
-            SchemaStatement::Role(statement) => self.change_roles(pending, statement).await?,
-            SchemaStatement::Database(statement) => {
-                let all = self.catalog.current();
-                ("DATABASE", database::run(&gateway, pending, statement, &all).await?)
-            }
-            SchemaStatement::Materialized(change) => {
-                ("MATERIALIZED VIEW", materialized::run(&gateway, pending, change, &session_snapshot).await?)
-            }
-            SchemaStatement::Domain(alter) => {
-                let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = partition::DdlScope { gateway: &gateway, transaction, session_snapshot: &session_snapshot };
-                ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
-            }
-        };
-        self.outbox.add_notices(notices);
-        Ok(tag)
+/// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
+async fn change_roles(
+    access: &mut TransactionAccess<'_>,
+    pending: &mut PendingDdl,
+    statement: &pg::RoleStatement,
+) -> SqlResult<(&'static str, Vec<SqlError>)> {
+    let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
+    let (client, settings) =
+        (access.gateway.client(), role::RoleSettings { format: &access.settings.format, hashes_by_md5 });
+    let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
+    if let pg::RoleStatement::Drop { roles, .. } = statement {
+        check_roles_without_large_objects(access, roles).await?;
     }
-
-    /// Runs a statement about roles, adding its changes to `pending`. Returns the command tag and the notices.
-    async fn change_roles(
-        &mut self,
-        pending: &mut PendingDdl,
-        statement: &pg::RoleStatement,
-    ) -> SqlResult<(&'static str, Vec<SqlError>)> {
-        let hashes_by_md5 = self.settings.show("password_encryption")? == "md5";
-        let (gateway, settings) =
-            (Arc::clone(&self.gateway), role::RoleSettings { format: &self.settings.format, hashes_by_md5 });
-        let done = role::run(gateway.client(), pending, statement, settings, crate::session::settings::needs_superuser)
-            .await?;
-        if let pg::RoleStatement::Drop { roles, .. } = statement {
-            self.check_roles_without_large_objects(roles).await?;
-        }
-        Ok(done)
-    }
-
-    /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
-    async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
-        let schema = self.temporary_schema();
-        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
-        let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
-        // Triggers and rules are created in the schema of their table.
-        let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
-        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
-            true => all.clone(),
-            false => pending.catalog.searched().path.to_vec(),
-        };
-        // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
-        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
-        if makes
-            && ((has_body && all.contains(&schema)) || catalog::snapshot::directory::words(sql).contains("pg_temp"))
-            && !schemas.contains(&schema)
-        {
-            schemas.push(schema.clone());
-        }
-        let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
-        if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
-            self.check_routine_settings(sql, check_bodies && makes)?;
-        }
-        let schemas = pending.catalog.searched().with_builtins(schemas);
-        let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.session_snapshot() };
-        let sql = temporary.as_deref().unwrap_or(sql);
-        let mut defined = object::define(&self.gateway, pending, sql, &session_snapshot).await;
-        let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
-        // A view over temporary tables becomes temporary too.
-        if unknown
-            && self.has_temporary
-            && temporary.is_none()
-            && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
-            && let Ok(notices) =
-                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..session_snapshot })
-                    .await
-        {
-            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
-            defined = Ok(std::iter::once(notice).chain(notices).collect());
-        }
-        self.outbox.add_notices(defined?);
-        self.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
-        Ok(())
-    }
-
-    /// Runs DDL for tables, indexes or sequences. Returns the notices, except for those that it adds to `earlier`,
-    /// which the client gets even if the statement fails.
-    async fn apply_ddl(
-        &mut self,
-        transaction: DdlTransaction<'_>,
-        pending: &mut PendingDdl,
-        statement: &Ddl,
-        earlier: &mut Vec<SqlError>,
-    ) -> SqlResult<Vec<SqlError>> {
-        let schema = match statement {
-            Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
-            Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
-            _ => None,
-        };
-        if schema.is_some_and(|schema| schema == self.temporary_schema()) {
-            self.settings.check_unrestricted("create temporary table")?;
-            self.has_temporary = true;
-        }
-        let (gateway, session_snapshot) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
-        let counters = Arc::clone(&self.transaction.cumulative.counters);
-        let evaluator = match statement {
-            Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
-                SessionEvaluator::for_indexes(self, table)
-            }
-            _ => SessionEvaluator::new(self),
-        };
-        let before_scan = |table: u32| evaluator.before_scan(table);
-        let transaction = &DdlTransaction { evaluator: &evaluator, before_scan: &before_scan, ..transaction };
-        let place = partition::DdlScope { gateway, transaction, session_snapshot: &session_snapshot };
-        match statement {
-            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create, earlier)).await,
-            Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
-            Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
-            Ddl::CreateIndex(create) => {
-                Box::pin(ddl::partition::partition_index::create(place, pending, create)).await.map(Vec::from_iter)
-            }
-            Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
-            Ddl::Truncate(statement) => {
-                let before = Arc::clone(&pending.catalog);
-                let notices = truncate::truncate(gateway, pending, statement).await?;
-                for table in &pending.changes.put {
-                    if before.by_id(table.id).is_some_and(|old| old.storage_id != table.storage_id) {
-                        counters.truncated(catalog::oids::of(table.id));
-                    }
-                }
-                Ok(notices)
-            }
-            Ddl::RebuildKeys(name) => Box::pin(ddl::table::rewrite::rebuild_keys(gateway, pending, name, transaction))
-                .await
-                .map(|()| Vec::new()),
-        }
-    }
+    Ok(done)
 }

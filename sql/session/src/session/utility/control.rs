@@ -12,7 +12,7 @@ use pg::control::{ControlStatement, DiscardTarget};
 use crate::{
     field::Field,
     session::{
-        Session,
+        Session, TransactionAccess,
         protocol::{
             portal::{RunningStatement, Tag, no_statement},
             step::{RowBatch, RowShape},
@@ -49,10 +49,10 @@ impl Session {
                 "NOTIFY"
             }
             ControlStatement::Listen(channel) => {
-                self.change_channels(Change::Listen(channel.clone())).map(|()| "LISTEN")?
+                self.transaction().change_channels(Change::Listen(channel.clone())).map(|()| "LISTEN")?
             }
             ControlStatement::Unlisten(channel) => {
-                self.change_channels(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
+                self.transaction().change_channels(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
                 "UNLISTEN"
             }
         };
@@ -65,19 +65,12 @@ impl Session {
             "all" => {
                 let description = |name: &str| short_description(name).map_or(Datum::Null, Datum::text);
                 let row = |(name, value): (&str, &str)| vec![Datum::text(name), Datum::text(value), description(name)];
-                self.settings_with_modes()?.all().map(row).collect()
+                self.view().settings_with_modes()?.all().map(row).collect()
             }
             "flaredb.planner_runs" => vec![vec![Datum::text(runs)]],
-            _ => vec![vec![Datum::text(self.settings_with_modes()?.show(name)?)]],
+            _ => vec![vec![Datum::text(self.view().settings_with_modes()?.show(name)?)]],
         };
         Ok(text_rows(&self.settings.format, "SHOW", rows))
-    }
-
-    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
-    fn change_channels(&mut self, change: Change) -> SqlResult<()> {
-        self.open(false)?;
-        self.backend.pending.lock().change(change);
-        Ok(())
     }
 
     /// Runs DISCARD, and returns its command tag.
@@ -87,13 +80,13 @@ impl Session {
                 self.transaction.check_top_level("DISCARD ALL", &self.backend)?;
                 [SESSION_AUTHORIZATION, ROLE]
                     .into_iter()
-                    .try_for_each(|name| self.assign_setting(name, None, false))?;
+                    .try_for_each(|name| self.settings_editor().assign_setting(name, None, false))?;
                 self.statements.clear();
                 self.portals.clear();
                 self.backend.sequences.forget();
                 self.backend.advisory.unlock_all().await;
                 self.gateway.channels().unlisten(self.backend.pid, None);
-                self.reset_all();
+                self.settings_editor().reset_all();
                 self.drop_temporary().await;
                 "DISCARD ALL"
             }
@@ -110,6 +103,15 @@ impl Session {
                 "DISCARD TEMP"
             }
         })
+    }
+}
+
+impl TransactionAccess<'_> {
+    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
+    fn change_channels(&mut self, change: Change) -> SqlResult<()> {
+        self.open(false)?;
+        self.backend.pending.lock().change(change);
+        Ok(())
     }
 }
 

@@ -19,7 +19,7 @@ use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
 use super::{UtilityStatement, command::SchemaStatement};
-use crate::session::{Session, protocol::portal::RunningStatement, settings::identity};
+use crate::session::{Session, SessionView, protocol::portal::RunningStatement, settings::identity};
 
 /// How long to wait for other sessions to leave a database, for example before DROP DATABASE.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,13 +53,13 @@ impl UtilityStatement for DatabaseStatement {
                         .map(|()| RunningStatement::done(tag));
                 }
                 DatabaseStatement::Drop { name, force, .. } => {
-                    session.slots().check_no_active_slots(name).await?;
+                    session.transaction().slots().check_no_active_slots(name).await?;
                     if let Ok(database) = session.snapshot().database(name) {
                         subscription::check_none(&session.catalog.of(database.id), name)?;
                     }
-                    session.leave_database(name, *force).await?;
+                    leave_database(&session.view(), name, *force).await?;
                 }
-                DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
+                DatabaseStatement::Rename { name, .. } => leave_database(&session.view(), name, false).await?,
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }
                 | DatabaseStatement::Comment { .. } => {}
@@ -92,43 +92,43 @@ impl Session {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
                 _ => error,
             };
-            self.leave_database(&template.name, false).await.map_err(in_use)?;
+            leave_database(&self.view(), &template.name, false).await.map_err(in_use)?;
         }
         let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
         let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
+}
 
-    /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
-    async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
-        let Ok(database) = self.snapshot().database(name) else { return Ok(()) };
-        let (client, clock) = (self.gateway.client().clone(), self.gateway.config().clock.clone());
-        let (session_pid, deadline) = (self.backend.pid, clock.now() + LEAVE_TIMEOUT);
-        loop {
-            let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
-            let others = sessions.filter(|session| session.database_id == database.id && session.pid != session_pid);
-            let others: Vec<_> = others.collect();
-            others
-                .iter()
-                .filter(|_| force)
-                .try_for_each(|session| identity::check_signal(&self.snapshot(), &session.user, true))?;
-            let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
-            if others.is_empty() {
-                return Ok(());
-            }
-            if force {
-                for pid in &others {
-                    client.signal(SignalRequest { pid: *pid, terminate: true, ..SignalRequest::default() }).await?;
-                }
-            }
-            if clock.now() >= deadline {
-                let (count, s) = (others.len(), if others.len() == 1 { "" } else { "s" });
-                let are = if count == 1 { "is" } else { "are" };
-                let message = format!("database \"{name}\" is being accessed by other users");
-                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
-                    .with_detail(format!("There {are} {count} other session{s} using the database.")));
-            }
-            clock.sleep(PAUSE).await;
+/// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
+async fn leave_database(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
+    let Ok(database) = view.snapshot().database(name) else { return Ok(()) };
+    let (client, clock) = (view.gateway.client().clone(), view.gateway.config().clock.clone());
+    let (session_pid, deadline) = (view.backend.pid, clock.now() + LEAVE_TIMEOUT);
+    loop {
+        let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+        let others = sessions.filter(|session| session.database_id == database.id && session.pid != session_pid);
+        let others: Vec<_> = others.collect();
+        others
+            .iter()
+            .filter(|_| force)
+            .try_for_each(|session| identity::check_signal(&view.snapshot(), &session.user, true))?;
+        let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
+        if others.is_empty() {
+            return Ok(());
         }
+        if force {
+            for pid in &others {
+                client.signal(SignalRequest { pid: *pid, terminate: true, ..SignalRequest::default() }).await?;
+            }
+        }
+        if clock.now() >= deadline {
+            let (count, s) = (others.len(), if others.len() == 1 { "" } else { "s" });
+            let are = if count == 1 { "is" } else { "are" };
+            let message = format!("database \"{name}\" is being accessed by other users");
+            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                .with_detail(format!("There {are} {count} other session{s} using the database.")));
+        }
+        clock.sleep(PAUSE).await;
     }
 }

@@ -36,7 +36,7 @@ impl Session {
         records: &mut dyn RecordSource,
     ) -> SqlResult<Vec<String>> {
         let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
-        let (new, txn) = (self.snapshot().database(name)?, self.txn().await?);
+        let (new, txn) = (self.snapshot().database(name)?, self.transaction().txn().await?);
         let pending = self.open(false)?.pending.as_mut().map(Arc::make_mut);
         let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
         let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new);

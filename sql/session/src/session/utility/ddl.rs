@@ -52,10 +52,10 @@ impl UtilityStatement for pg::settings::FromCurrent {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let settings = session.settings_with_modes()?;
+            let settings = session.view().settings_with_modes()?;
             let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
             let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
-            match super::classify(&sql, &session.session_snapshot().database)? {
+            match super::classify(&sql, &session.view().session_snapshot().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(Command::Define(tag)) => {
                     session.schema_change(SchemaStatement::Define(&sql, tag), single).await
@@ -71,7 +71,7 @@ impl UtilityStatement for WithText<Lock> {
         LogClass::All
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.lock_tables(&self.statement, &self.sql, single))
+        Box::pin(async move { session.transaction().lock_tables(&self.statement, &self.sql, single).await })
     }
 }
 
@@ -98,7 +98,7 @@ impl UtilityStatement for WithText<Ddl> {
             }
             Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
                 // Only PostgreSQL's analyser knows the position of a mistake in the bound.
-                let (catalog, session_snapshot) = (session.snapshot(), session.session_snapshot());
+                let (catalog, session_snapshot) = (session.snapshot(), session.view().session_snapshot());
                 session.schema_change(change, single).await.map_err(|error| {
                     located_analyzer_error(sql, &catalog, &session_snapshot)
                         .filter(|found| found.message == error.message)
@@ -119,7 +119,7 @@ impl Session {
         sql: &str,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (catalog, session_snapshot) = (self.snapshot(), self.session_snapshot());
+        let (catalog, session_snapshot) = (self.snapshot(), self.view().session_snapshot());
         let mistake = || located_analyzer_error(sql, &catalog, &session_snapshot);
         if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
             let is_of_clause =
@@ -157,7 +157,7 @@ impl Session {
             (Err(error), _) if !alter.if_exists => return Err(error),
             _ => return Ok(done),
         };
-        let waiter = self.locking_txn().await?;
+        let waiter = self.transaction().locking_txn().await?;
         let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
         self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
         self.rollback();
@@ -180,12 +180,12 @@ impl Session {
     async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         self.open(false)?;
 
-        let (name, exists) = self.new_relation(create)?;
+        let (name, exists) = self.view().new_relation(create)?;
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name).map_err(|error| {
-                let found = located_analyzer_error(sql, &self.snapshot(), &self.session_snapshot());
+                let found = located_analyzer_error(sql, &self.snapshot(), &self.view().session_snapshot());
                 found.filter(|found| found.message == error.message).unwrap_or(error)
             })?;
             let at = like.position + whole.columns.len() - create.columns.len();
@@ -207,16 +207,6 @@ impl Session {
             self.commit().await?;
         }
         Ok(RunningStatement::done("CREATE TABLE"))
-    }
-
-    /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if
-    /// there is no schema to create the table in.
-    pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
-        let catalog = self.snapshot();
-        let schema = catalog
-            .seen_from(self.search_path_and_role(&catalog, true))
-            .creation_schema(&create.name, create.temporary)?;
-        Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
     }
 }
 

@@ -46,19 +46,19 @@ impl Session {
     /// Makes the dry run of a statement, without taking locks. Fails as the statement would on empty tables.
     pub(crate) async fn dry_run(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DryRun> {
         gateway::thread::enter().await?;
-        self.admit_schema_change(statement).await?;
-        self.rebase();
+        self.transaction().admit_schema_change(statement).await?;
+        self.transaction().rebase();
         let (actual, empty) = (self.snapshot(), self.gateway.new_ids(1).await?);
-        let mut emptied = actual.seen_from(self.search_path_and_role(&actual, true));
+        let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));
         for table in actual.tables() {
             emptied.put(Arc::new(TableDescriptor { storage_id: empty, ..TableDescriptor::clone(table) }));
         }
         let mut pending = PendingDdl::new(&emptied);
-        pending.session_snapshot = Arc::new(self.session_snapshot());
+        pending.session_snapshot = Arc::new(self.view().session_snapshot());
         let earlier = self.outbox.notice_count();
         let applied = self.apply_and_settle(&mut pending, statement).await;
         let mut changes = pending.changes.clone();
-        self.discard_schema_changes(pending, &actual)?;
+        self.transaction().discard_schema_changes(pending, &actual)?;
         catalog::user_types::learn(&actual);
         if let Err(error) = applied {
             self.outbox.order_notices(earlier, &self.backend);
@@ -73,8 +73,8 @@ impl Session {
     }
 
     async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {
-        let (before, settings) = (Arc::clone(&pending.catalog), self.timed_settings());
-        let transaction = self.ddl_transaction(&settings, true);
+        let (before, settings) = (Arc::clone(&pending.catalog), self.view().timed_settings());
+        let transaction = self.transaction().ddl_transaction(&settings, true);
         self.apply_schema_change(pending, statement, transaction).boxed().await?;
         typed_table::check_types(&before, pending)?;
         object::check_changed(&before, pending)?;

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     plan::PlanKind,
     session::{
-        Session,
+        Session, SessionView, TransactionAccess,
         host::HostScope,
         protocol::portal::{Portal, RunningStatement},
         settings::log_settings::LogClass,
@@ -98,20 +98,6 @@ impl RoutineState {
 }
 
 impl Session {
-    /// Returns false if the portal's statement is sure to fire no event trigger.
-    pub(crate) fn may_fire_event_triggers(&mut self, portal: &Portal) -> bool {
-        let is_ddl = match portal.plan.kind {
-            PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
-            _ => {
-                portal.prepared.utility.as_ref().is_some_and(|statement| matches!(statement.log_class(), LogClass::Ddl))
-            }
-        };
-        if is_ddl {
-            self.rebase();
-        }
-        is_ddl && (!self.catalog.holds() || self.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
-    }
-
     /// Runs a statement with the event triggers that it fires. `single` means that it is its own transaction: it is
     /// then committed here, and retried after a conflict.
     pub(crate) async fn run_with_event_triggers(
@@ -126,14 +112,16 @@ impl Session {
         };
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
-            let (done, executed) = self.run_and_record(portal, &parsed, &command, false).await?;
+            let mut watched = WatchedCommand { session: self, parsed: &parsed, command: &command };
+            let (done, executed) = watched.run_and_record(portal, false).await?;
             self.transaction.routines.command_frame()?.executed.push(executed);
             return Ok(done);
         }
         let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
         loop {
             self.transaction.routines.ddl_commands.push(CommandFrame { tag: command.tag, ..CommandFrame::default() });
-            let result = self.run_between_events(portal, &parsed, &command, single).await;
+            let mut watched = WatchedCommand { session: self, parsed: &parsed, command: &command };
+            let result = watched.run_between_events(portal, single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
             match result {
                 Err(error)
@@ -150,126 +138,7 @@ impl Session {
         }
     }
 
-    async fn run_between_events(
-        &mut self,
-        portal: &mut Portal,
-        parsed: &ParsedStatement,
-        command: &DdlCommand,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
-        let (tag, is_apart) = (command.tag, single && command.is_concurrent);
-        self.admit_write(tag, false)?;
-        self.fire_event(DdlEvent::CommandStart).await?;
-        if is_apart {
-            Box::pin(self.check_concurrent_command(parsed, tag)).await?;
-            self.commit().await?;
-        }
-        let is_watched =
-            |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
-        if is_watched(self, DdlEvent::TableRewrite) {
-            Box::pin(self.begin_rewrites(parsed)).await?;
-        }
-        let named = match is_watched(self, DdlEvent::SqlDrop) {
-            true => Some(self.objects_to_drop(parsed, command).await?),
-            false => None,
-        };
-        let (done, executed) = self.run_and_record(portal, parsed, command, is_apart).await?;
-        self.fire_remaining_rewrites()?;
-        let frame = self.transaction.routines.command_frame()?;
-        frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
-        frame.executed.insert(0, executed);
-        if frame.dropped.is_some() {
-            self.fire_event(DdlEvent::SqlDrop).await?;
-        }
-        self.fire_event(DdlEvent::CommandEnd).await?;
-        if single {
-            self.commit().await?;
-        }
-        Ok(done)
-    }
-
-    /// Runs the command itself, and keeps the catalogs before and after it.
-    async fn run_and_record(
-        &mut self,
-        portal: &mut Portal,
-        parsed: &ParsedStatement,
-        command: &DdlCommand,
-        single: bool,
-    ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
-        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
-        let done = self.run_command(portal, single).await;
-        self.outbox.drop_repeated_notices(earlier, self.transaction.routines.dry_run_notices());
-        self.outbox.order_notices(earlier, &self.backend);
-        let (done, mut written) = (done?, Vec::new());
-        if single {
-            // The command has committed, so its tables are no longer among the transaction's changes.
-            written.extend(self.snapshot().tables().map(|table| table.id));
-        }
-        if let Some(pending) = &self.open(false)?.pending {
-            written.extend(pending.changes.put.iter().map(|table| table.id));
-            written.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
-            written.extend(pending.changes.put_objects.iter().map(|object| object.id));
-        }
-        written.sort_unstable();
-        let (command, replaces) = (command.clone(), parsed.replaces());
-        Ok((done, ExecutedCommand { command, replaces, before, after: self.snapshot(), written }))
-    }
-
-    /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
-    async fn objects_to_drop(&mut self, parsed: &ParsedStatement, command: &DdlCommand) -> SqlResult<Vec<Address>> {
-        if let Ok(Some(AccessStatement::DropOwned { roles, cascade })) = AccessStatement::of(parsed) {
-            return Ok(access::owned_objects(&self.snapshot(), &roles, cascade)
-                .map(|request| request.named)
-                .unwrap_or_default());
-        }
-        if parsed.dropping().is_none() || !command.dropped_parts.is_empty() {
-            return Ok(Vec::new());
-        }
-        if !command.is_concurrent {
-            self.begin_schema_change(SchemaStatement::Define(parsed.text(), command.tag)).await?;
-        }
-        Ok(Request::read(&self.snapshot(), parsed.text()).map(|request| request.named).unwrap_or_default())
-    }
-
-    /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
-    /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
-    async fn check_concurrent_command(&mut self, parsed: &ParsedStatement, tag: &'static str) -> SqlResult<()> {
-        let has_xid = self.backend.xid() != 0;
-        let open = self.open(false)?;
-        let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
-        if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
-            return Ok(());
-        }
-        if parsed.dropping().is_some() {
-            let dry_run = self.dry_run(SchemaStatement::Define(parsed.text(), tag)).await?;
-            if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
-                return Ok(());
-            }
-            let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(()) };
-        let ddl = match *ddl {
-            // A concurrent build publishes its index at once. On a partitioned table it is refused before that.
-            Ddl::CreateIndex(create) => {
-                let catalog = self.snapshot();
-                let concurrently =
-                    catalog.relation(&create.table).is_ok_and(|indexed| indexed.family.partitioned_by.is_some());
-                Ddl::CreateIndex(CreateIndex { concurrently, ..create })
-            }
-            detach @ Ddl::AlterTable(_) => detach,
-            _ => return Ok(()),
-        };
-        self.dry_run(SchemaStatement::Ddl(&ddl, parsed.text())).await.map(drop)
-    }
-
-    /// Calls the triggers of an event of the innermost running command.
-    async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
-        thread::enter().await?;
-        self.call_triggers(event)
-    }
-
-    /// Like [`Self::fire_event`], for a caller that runs on the session's thread.
+    /// Calls the triggers of an event of the innermost running command. Must be called on the session's thread.
     pub(crate) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
         let frame = self.transaction.routines.command_frame()?;
         frame.event = Some(event);
@@ -283,13 +152,148 @@ impl Session {
         self.transaction.routines.command_frame()?.event = None;
         Ok(())
     }
+}
 
-    /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
-    pub(crate) fn executed_commands(&self, name: &str) -> SqlResult<Rows> {
-        let (frame, now) = (
-            self.transaction.routines.firing_command(None).ok_or_else(|| outside_of_trigger(name, "an"))?,
-            self.snapshot(),
-        );
-        Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
+/// A running DDL command in a database that may have event triggers.
+pub(super) struct WatchedCommand<'a> {
+    pub session: &'a mut Session,
+    pub parsed: &'a ParsedStatement,
+    command: &'a DdlCommand,
+}
+
+impl WatchedCommand<'_> {
+    async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
+        let (tag, is_apart) = (self.command.tag, single && self.command.is_concurrent);
+        self.session.transaction().admit_write(tag, false)?;
+        self.fire_event(DdlEvent::CommandStart).await?;
+        if is_apart {
+            Box::pin(self.check_concurrent_command()).await?;
+            self.session.commit().await?;
+        }
+        let is_watched =
+            |session: &Session, event: DdlEvent| !event_trigger::functions(&session.snapshot(), event, tag).is_empty();
+        if is_watched(self.session, DdlEvent::TableRewrite) {
+            Box::pin(self.begin_rewrites()).await?;
+        }
+        let named = match is_watched(self.session, DdlEvent::SqlDrop) {
+            true => Some(self.objects_to_drop().await?),
+            false => None,
+        };
+        let (done, executed) = self.run_and_record(portal, is_apart).await?;
+        self.session.fire_remaining_rewrites()?;
+        let frame = self.session.transaction.routines.command_frame()?;
+        frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
+        frame.executed.insert(0, executed);
+        if frame.dropped.is_some() {
+            self.fire_event(DdlEvent::SqlDrop).await?;
+        }
+        self.fire_event(DdlEvent::CommandEnd).await?;
+        if single {
+            self.session.commit().await?;
+        }
+        Ok(done)
     }
+
+    /// Runs the command itself, and keeps the catalogs before and after it.
+    async fn run_and_record(
+        &mut self,
+        portal: &mut Portal,
+        single: bool,
+    ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
+        let (before, earlier) = (self.session.snapshot(), self.session.outbox.notice_count());
+        let done = self.session.run_command(portal, single).await;
+        self.session.outbox.drop_repeated_notices(earlier, self.session.transaction.routines.dry_run_notices());
+        self.session.outbox.order_notices(earlier, &self.session.backend);
+        let (done, mut written) = (done?, Vec::new());
+        if single {
+            // The command has committed, so its tables are no longer among the transaction's changes.
+            written.extend(self.session.snapshot().tables().map(|table| table.id));
+        }
+        if let Some(pending) = &self.session.open(false)?.pending {
+            written.extend(pending.changes.put.iter().map(|table| table.id));
+            written.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
+            written.extend(pending.changes.put_objects.iter().map(|object| object.id));
+        }
+        written.sort_unstable();
+        let (command, replaces) = (self.command.clone(), self.parsed.replaces());
+        Ok((done, ExecutedCommand { command, replaces, before, after: self.session.snapshot(), written }))
+    }
+
+    /// Returns the objects that DROP or DROP OWNED names, after locking their tables. The command reports any error.
+    async fn objects_to_drop(&mut self) -> SqlResult<Vec<Address>> {
+        if let Ok(Some(AccessStatement::DropOwned { roles, cascade })) = AccessStatement::of(self.parsed) {
+            return Ok(access::owned_objects(&self.session.snapshot(), &roles, cascade)
+                .map(|request| request.named)
+                .unwrap_or_default());
+        }
+        if self.parsed.dropping().is_none() || !self.command.dropped_parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !self.command.is_concurrent {
+            let statement = SchemaStatement::Define(self.parsed.text(), self.command.tag);
+            self.session.transaction().begin_schema_change(statement).await?;
+        }
+        Ok(Request::read(&self.session.snapshot(), self.parsed.text()).map(|request| request.named).unwrap_or_default())
+    }
+
+    /// Checks a command with CONCURRENTLY before the writes of its start triggers are committed, so that a refusal
+    /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
+    async fn check_concurrent_command(&mut self) -> SqlResult<()> {
+        let has_xid = self.session.backend.xid() != 0;
+        let open = self.session.open(false)?;
+        let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
+        if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
+            return Ok(());
+        }
+        if self.parsed.dropping().is_some() {
+            let dry_run = self.session.dry_run(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
+            if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
+                return Ok(());
+            }
+            let message = "DROP INDEX CONCURRENTLY must be first action in transaction";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(self.parsed, &self.session.backend.database.name) else {
+            return Ok(());
+        };
+        let ddl = match *ddl {
+            // A concurrent build publishes its index at once. On a partitioned table it is refused before that.
+            Ddl::CreateIndex(create) => {
+                let catalog = self.session.snapshot();
+                let concurrently =
+                    catalog.relation(&create.table).is_ok_and(|indexed| indexed.family.partitioned_by.is_some());
+                Ddl::CreateIndex(CreateIndex { concurrently, ..create })
+            }
+            detach @ Ddl::AlterTable(_) => detach,
+            _ => return Ok(()),
+        };
+        self.session.dry_run(SchemaStatement::Ddl(&ddl, self.parsed.text())).await.map(drop)
+    }
+
+    /// Calls the triggers of an event of the innermost running command.
+    async fn fire_event(&mut self, event: DdlEvent) -> SqlResult<()> {
+        thread::enter().await?;
+        self.session.call_triggers(event)
+    }
+}
+
+/// Returns false if the portal's statement is sure to fire no event trigger.
+pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal: &Portal) -> bool {
+    let is_ddl = match portal.plan.kind {
+        PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
+        _ => portal.prepared.utility.as_ref().is_some_and(|statement| matches!(statement.log_class(), LogClass::Ddl)),
+    };
+    if is_ddl {
+        access.rebase();
+    }
+    is_ddl && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
+}
+
+/// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
+pub(crate) fn executed_commands(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
+    let (frame, now) = (
+        view.transaction.routines.firing_command(None).ok_or_else(|| outside_of_trigger(name, "an"))?,
+        view.snapshot(),
+    );
+    Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

@@ -25,7 +25,7 @@ use table::{
 
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
-    Session,
+    Session, SessionView, TransactionAccess,
     host::evaluator::SessionEvaluator,
     protocol::{outbox::Outbox, portal::RunningStatement},
     settings::{STATISTICS_TARGET, log_settings::LogClass},
@@ -130,7 +130,8 @@ impl Session {
         }
         // The statistics of a hierarchy come from the samples of its members, so they are computed last.
         for (id, columns) in parents {
-            let (options, statistics) = (self.analyze_options(columns)?, Arc::clone(self.gateway.statistics()));
+            let (options, statistics) =
+                (analyze_options(&self.view(), columns)?, Arc::clone(self.gateway.statistics()));
             let Some(table) = options.catalog.by_id(id) else { continue };
             self.guard().run(statistics.analyze_hierarchy(table, &options)).await?;
         }
@@ -162,16 +163,16 @@ impl Session {
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
             TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
-        self.check_not_in_past(statement.tag)?;
+        self.transaction().check_not_in_past(statement.tag)?;
         self.catalog.held().await?;
         let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
             Ok(())
         } else {
-            self.lock_table_by_id(table.id, name, mode, &lock_request).await
+            self.transaction().lock_table_by_id(table.id, name, mode, &lock_request).await
         };
-        self.rebase();
+        self.transaction().rebase();
         if rewrites && locked.is_ok() && self.snapshot().by_id(table.id).is_some_and(|now| now.shows_missing_values()) {
-            self.change_descriptor(table.id, TableDescriptor::hide_missing_values)?;
+            change_descriptor(&mut self.transaction(), table.id, TableDescriptor::hide_missing_values)?;
         }
         let exists = self.snapshot().by_id(table.id).is_some();
         let (state, reason) = match locked {
@@ -197,49 +198,14 @@ impl Session {
         Ok(false)
     }
 
-    fn analyze_options(&mut self, columns: &[String]) -> SqlResult<AnalyzeOptions> {
-        Ok(AnalyzeOptions {
-            catalog: self.snapshot(),
-            automatic: false,
-            columns: columns.to_vec(),
-            target: self.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
-            // Without a search path, an expression finds the names in its functions as an index does.
-            format: FormatSettings { user: pg::User::default(), search_path: None, ..self.timed_settings() },
-        })
-    }
-
-    /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
-    /// `columns`, and `relhassubclass`.
-    async fn finish_analysis(&mut self, id: u32, columns: &[String]) -> SqlResult<()> {
-        let (gateway, catalog) = (Arc::clone(&self.gateway), self.snapshot());
-        let Some(table) = catalog.by_id(id) else { return Ok(()) };
-        if columns.is_empty() {
-            self.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
-        }
-        if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
-            return Ok(());
-        }
-        self.change_descriptor(id, |new| new.annotate(AnnotationKind::FormerChild, WHOLE, None))
-    }
-
-    /// Changes the descriptor of a table that the transaction has locked.
-    fn change_descriptor(&mut self, id: u32, change: impl FnOnce(&mut TableDescriptor)) -> SqlResult<()> {
-        let base = self.catalog.of(self.backend.database.id);
-        let mut pending = self.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
-        let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
-        change(&mut new);
-        pending.put(Arc::new(new));
-        self.keep_schema_changes(pending)
-    }
-
     /// Samples a table and its inheritance children. The caller handles partitions separately.
     async fn analyze_table(&mut self, id: u32, columns: &[String]) -> SqlResult<()> {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
-        self.lock_tables_for("ANALYZE", locks).await?;
+        self.transaction().lock_tables_for("ANALYZE", locks).await?;
         let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
-        let options = self.analyze_options(columns)?;
+        let options = analyze_options(&self.view(), columns)?;
         for table in catalog.visible_descendants(id) {
             if table.id == id || table.family.partition.is_none() {
                 let warnings = {
@@ -252,8 +218,47 @@ impl Session {
                 self.outbox.add_notices(warnings);
             }
         }
-        self.finish_analysis(id, columns).await
+        finish_analysis(&mut self.transaction(), id, columns).await
     }
+}
+
+fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<AnalyzeOptions> {
+    Ok(AnalyzeOptions {
+        catalog: view.snapshot(),
+        automatic: false,
+        columns: columns.to_vec(),
+        target: view.settings.show(STATISTICS_TARGET)?.parse().unwrap_or(DEFAULT_TARGET),
+        // Without a search path, an expression finds the names in its functions as an index does.
+        format: FormatSettings { user: pg::User::default(), search_path: None, ..view.timed_settings() },
+    })
+}
+
+/// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
+/// `columns`, and `relhassubclass`.
+async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &[String]) -> SqlResult<()> {
+    let (gateway, catalog) = (access.gateway, access.snapshot());
+    let Some(table) = catalog.by_id(id) else { return Ok(()) };
+    if columns.is_empty() {
+        access.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;
+    }
+    if !table.family.children.is_empty() || table.annotation(AnnotationKind::FormerChild, WHOLE).is_none() {
+        return Ok(());
+    }
+    change_descriptor(access, id, |new| new.annotate(AnnotationKind::FormerChild, WHOLE, None))
+}
+
+/// Changes the descriptor of a table that the transaction has locked.
+fn change_descriptor(
+    access: &mut TransactionAccess<'_>,
+    id: u32,
+    change: impl FnOnce(&mut TableDescriptor),
+) -> SqlResult<()> {
+    let base = access.catalog.of(access.backend.database.id);
+    let mut pending = access.open(false)?.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
+    let Some(mut new) = pending.catalog.by_id(id).map(|table| foreign_key::next(table)) else { return Ok(()) };
+    change(&mut new);
+    pending.put(Arc::new(new));
+    access.keep_schema_changes(pending)
 }
 
 /// Fails with 42P01 or 42703 if a named table or column does not exist.

@@ -15,7 +15,11 @@ use pg::{
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::{
     plan::QueryStatement,
-    session::{Session, protocol::portal::RunningStatement, query::create_as::CreateAsOutcome},
+    session::{
+        Session,
+        protocol::portal::RunningStatement,
+        query::create_as::{CreateAsOutcome, lift_privileges, set_protection},
+    },
 };
 
 /// A parsed CREATE MATERIALIZED VIEW statement.
@@ -29,7 +33,10 @@ impl UtilityStatement for CreateMaterializedView {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open(false)?;
-            let tag = session.create_materialized(&self.0).await?;
+            let tag = match session.make_and_fill(&self.0, &[], &[], true).await? {
+                CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
+                CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
+            };
             if single {
                 session.commit().await?;
             }
@@ -55,23 +62,17 @@ impl UtilityStatement for Refresh {
 }
 
 impl Session {
-    async fn create_materialized(&mut self, create: &CreateTableAs) -> SqlResult<String> {
-        const EMPTY: &str = "CREATE MATERIALIZED VIEW";
-        let outcome = self.make_and_fill(create, &[], &[], true).await?;
-        Ok(if let CreateAsOutcome::Filled(count) = outcome { format!("SELECT {count}") } else { EMPTY.to_owned() })
-    }
-
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
     fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
         loop {
-            let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.session_snapshot())?;
+            let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.view().session_snapshot())?;
             let (Some(query), mut first) = (statement.queries.pop(), None) else { return Ok(None) };
-            if self.lock_query(&query)? {
+            if self.transaction().lock_query(&query)? {
                 self.run_query(&query, Vec::new(), Default::default(), |executor, _| {
                     first = executor.row().next().cloned();
                     Ok(false)
                 })?;
-                return self.return_sequence_values().map(|()| first);
+                return self.transaction().return_sequence_values().map(|()| first);
             }
         }
     }
@@ -134,10 +135,10 @@ impl Session {
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };
         self.schema_change(SchemaStatement::Materialized(&change), false).await?;
-        let lifted = self.lift_privileges(&shown)?;
+        let lifted = lift_privileges(&mut self.transaction(), &shown)?;
         // The query runs as the view's owner, whoever asks for the refresh.
         let deferred = self.open(false)?.deferred.lock().count();
-        let depth = self.enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
+        let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query),
             (false, true) => self.fill_table(format!("INSERT INTO {shown} {query}"), &[], &[]).await.map(drop),
@@ -150,7 +151,7 @@ impl Session {
         self.settings.leave_frames(depth);
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
         filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
-        self.set_protection(lifted)?;
+        set_protection(&mut self.transaction(), lifted)?;
         let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
             let message = "could not find suitable unique index on materialized view";

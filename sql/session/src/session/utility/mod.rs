@@ -15,7 +15,7 @@ mod maintenance;
 mod materialized;
 mod regions;
 mod reindex;
-mod subscription;
+pub(super) mod subscription;
 mod table_rewrite;
 mod temporary;
 mod two_phase;
@@ -97,9 +97,9 @@ impl UtilityStatement for pg::RoleStatement {
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
                 && name != ROLE
             {
-                session.check_setting(name, session.snapshot().user())?;
+                session.view().check_setting(name, session.snapshot().user())?;
                 session.settings.clone().set(name, value)?;
-                session.note_ignored_setting(name, value);
+                session.settings_editor().note_ignored_setting(name, value);
             }
             if let Self::SystemSetting { name, value } = self
                 && !placement::PARAMETERS.contains(&name.as_str())
@@ -132,6 +132,9 @@ impl UtilityStatement for SetStatement {
         LogClass::All
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move { session.run_set(self, single).map(|()| RunningStatement::done(self.tag)) })
+        Box::pin(async move {
+            session.settings_editor().run_set(self, single)?;
+            Ok(RunningStatement::done(self.tag))
+        })
     }
 }

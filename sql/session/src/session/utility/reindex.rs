@@ -23,7 +23,8 @@ use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
 
 use super::UtilityStatement;
 use crate::session::{
-    Session, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement, settings::log_settings::LogClass,
+    Session, TransactionAccess, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement,
+    settings::log_settings::LogClass,
 };
 
 const TAG: &str = "REINDEX";
@@ -42,10 +43,10 @@ impl UtilityStatement for Reindex {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             check_single(single || !self.concurrently, "CONCURRENTLY")?;
-            session.check_not_in_past(TAG)?;
+            session.transaction().check_not_in_past(TAG)?;
             session.catalog.held().await?;
-            for selection in session.indexes_to_rebuild(self, single)? {
-                session.reindex(&selection, self.concurrently).await?;
+            for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
+                session.reindex(table, indexes.as_deref(), self.concurrently).await?;
                 if single {
                     session.commit().await?;
                 }
@@ -102,73 +103,17 @@ fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> 
 }
 
 impl Session {
-    /// Returns the indexes that a statement rebuilds, by table.
-    fn indexes_to_rebuild(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
-        let catalog = self.snapshot();
-        let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
-        let whole = |table: &Table| (table.id, None);
-        match &statement.scope {
-            scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
-                let is_index = matches!(scope, ReindexScope::Index(_));
-                let Some(table) = named_table(&catalog, name, is_index)? else {
-                    return if statement.concurrently { Err(concurrently_on_system()) } else { Ok(Vec::new()) };
-                };
-                if table.family.partitioned_by.is_some() {
-                    check_single(single, if is_index { "INDEX" } else { "TABLE" })?;
-                } else if table.relation_names().count() == 1 {
-                    let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
-                    let message = format!("table \"{}\" has no indexes {what}", table.name);
-                    self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-                }
-                Ok(match table.index_id(&name.1).filter(|_| is_index) {
-                    Some(index) => {
-                        let tree = catalog::dependency::index_tree(&catalog, table, index);
-                        tree.into_iter().map(|(member, member_index)| (member, Some(vec![member_index]))).collect()
-                    }
-                    None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
-                })
-            }
-            ReindexScope::Schema(name) => {
-                check_single(single, "SCHEMA")?;
-                catalog.check_owner(&catalog.securable_schema(name)?)?;
-                if statement.concurrently && name == "pg_catalog" {
-                    let message = "cannot reindex system catalogs concurrently, skipping all";
-                    self.outbox.add_notice(SqlError::notice(
-                        Severity::Warning,
-                        SqlState::FEATURE_NOT_SUPPORTED,
-                        message,
-                    ));
-                }
-                Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
-            }
-            scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
-                let is_system = matches!(scope, ReindexScope::System(_));
-                check_single(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
-                if is_system && statement.concurrently {
-                    return Err(concurrently_on_system());
-                }
-                if name.as_ref().is_some_and(|name| *name != self.backend.database.name) {
-                    let message = "can only reindex the currently open database";
-                    return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-                }
-                catalog.check_owner(&Securable::database(&self.backend.database))?;
-                Ok(tables.filter(|_| !is_system).map(whole).collect())
-            }
-        }
-    }
-
-    /// Rebuilds indexes of one table. A table that was dropped meanwhile is skipped.
-    async fn reindex(&mut self, (id, indexes): &Selection, concurrently: bool) -> SqlResult<()> {
+    /// Rebuilds these indexes of the table `id`, or all for `None`. A table that was dropped meanwhile is skipped.
+    async fn reindex(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
         self.open(false)?;
-        if let Some(table) =
-            self.snapshot().by_id(*id).filter(|table| table.check_collator_versions().is_err()).cloned()
+        if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
             let rebuild = pg::ddl::Ddl::RebuildKeys(pg::ddl::RelationName::qualified(&table.schema, &table.name));
             return self.schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
-        self.lock_tables_for(TAG, |_| vec![(*id, mode)]).await?;
-        let Some(table) = self.snapshot().by_id(*id).cloned() else { return Ok(()) };
+        self.transaction().lock_tables_for(TAG, |_| vec![(id, mode)]).await?;
+        let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
         let (gateway, target) = (Arc::clone(&self.gateway), &Target::new(table));
         for index in &target.indexes {
             match indexes {
@@ -178,14 +123,15 @@ impl Session {
                     self.outbox.add_notice(warning)
                 }
                 _ => {
-                    self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
-                    let (holder, lock_request) = (self.locking_txn().await?, self.settings.lock_request(TAG));
+                    self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
+                    let (holder, lock_request) =
+                        (self.transaction().locking_txn().await?, self.settings.lock_request(TAG));
                     let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
                     let built = guard
                         .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
                         .await;
                     if built.is_err() && !index.descriptor.public {
-                        abandon_build(&gateway, *id, index.descriptor.id).await;
+                        abandon_build(&gateway, id, index.descriptor.id).await;
                     }
                     built?;
                 }
@@ -215,23 +161,78 @@ impl Session {
     async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
         let (table, index) = (&target.table, &codec.descriptor);
         self.backend.begins_progress(TAG, table.id, index.id);
-        let (reader, filling) = self.newest_reader(&[table.id]).await?;
-        let locking = Some(self.row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
+        let locking = Some(self.transaction().row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
         let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
         }
-        self.commit_filling(filling).await?;
+        self.transaction().commit_filling(filling).await?;
         if !index.public {
             let (base, complete_at) = (self.catalog.of(self.backend.database.id), reader.main().read_ts().await?);
             let pending = self.open(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             set_state(&mut valid, index.id, true, false);
             Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
-            self.schema_changes += 1;
+            self.names.schema_changes += 1;
         }
         Ok(())
+    }
+}
+
+/// Returns the indexes that a statement rebuilds, by table.
+fn indexes_to_rebuild(
+    access: &mut TransactionAccess<'_>,
+    statement: &Reindex,
+    single: bool,
+) -> SqlResult<Vec<Selection>> {
+    let catalog = access.snapshot();
+    let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
+    let whole = |table: &Table| (table.id, None);
+    match &statement.scope {
+        scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
+            let is_index = matches!(scope, ReindexScope::Index(_));
+            let Some(table) = named_table(&catalog, name, is_index)? else {
+                return if statement.concurrently { Err(concurrently_on_system()) } else { Ok(Vec::new()) };
+            };
+            if table.family.partitioned_by.is_some() {
+                check_single(single, if is_index { "INDEX" } else { "TABLE" })?;
+            } else if table.relation_names().count() == 1 {
+                let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
+                let message = format!("table \"{}\" has no indexes {what}", table.name);
+                access.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            }
+            Ok(match table.index_id(&name.1).filter(|_| is_index) {
+                Some(index) => {
+                    let tree = catalog::dependency::index_tree(&catalog, table, index);
+                    tree.into_iter().map(|(member, member_index)| (member, Some(vec![member_index]))).collect()
+                }
+                None => catalog.with_partitions(table.id).into_iter().map(whole).collect(),
+            })
+        }
+        ReindexScope::Schema(name) => {
+            check_single(single, "SCHEMA")?;
+            catalog.check_owner(&catalog.securable_schema(name)?)?;
+            if statement.concurrently && name == "pg_catalog" {
+                let message = "cannot reindex system catalogs concurrently, skipping all";
+                access.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
+        }
+        scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
+            let is_system = matches!(scope, ReindexScope::System(_));
+            check_single(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
+            if is_system && statement.concurrently {
+                return Err(concurrently_on_system());
+            }
+            if name.as_ref().is_some_and(|name| *name != access.backend.database.name) {
+                let message = "can only reindex the currently open database";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            catalog.check_owner(&Securable::database(&access.backend.database))?;
+            Ok(tables.filter(|_| !is_system).map(whole).collect())
+        }
     }
 }

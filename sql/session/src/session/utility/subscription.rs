@@ -25,7 +25,10 @@ use replication::{
 };
 
 use super::command::SchemaStatement;
-use crate::session::{Session, functions::origins, protocol::portal::RunningStatement, utility::UtilityStatement};
+use crate::session::{
+    Session, SessionView, TransactionAccess, functions::origins, protocol::portal::RunningStatement,
+    utility::UtilityStatement,
+};
 
 /// How often DROP SUBSCRIPTION tries to take the origin, which a starting worker may get first.
 const TAKEOVER_ATTEMPTS: u32 = 20;
@@ -34,7 +37,7 @@ const RESET_STATISTICS: u32 = 6232;
 
 impl UtilityStatement for SubscriptionStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.subscription_statement(self, single))
+        Box::pin(SubscriptionCommand { session, statement: self, single }.run())
     }
 }
 
@@ -56,76 +59,72 @@ fn local_tables(catalog: &CatalogSnapshot, names: &[(String, String)]) -> SqlRes
     names.iter().map(id).collect()
 }
 
-impl Session {
-    /// Changes a subscription in the catalog, for its own worker. Asks the publisher for nothing. With `single` the
-    /// change is committed, and otherwise it joins the open transaction.
-    pub async fn alter_subscription(&mut self, statement: &SubscriptionStatement, single: bool) -> SqlResult<()> {
-        self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop)
-    }
+/// A running statement about a subscription.
+struct SubscriptionCommand<'a> {
+    session: &'a mut Session,
+    statement: &'a SubscriptionStatement,
+    /// Whether the statement is alone in its message and outside of a transaction.
+    single: bool,
+}
 
-    async fn subscription_statement(
-        &mut self,
-        statement: &SubscriptionStatement,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
-        self.admit_schema_change(SchemaStatement::Subscription(statement, None)).await?;
+impl SubscriptionCommand<'_> {
+    async fn run(mut self) -> SqlResult<RunningStatement> {
+        let SubscriptionCommand { statement, single, .. } = self;
+        self.session.transaction().admit_schema_change(SchemaStatement::Subscription(statement, None)).await?;
         let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
-            self.transaction.check_top_level("CREATE SUBSCRIPTION ... WITH (create_slot = true)", &self.backend)?;
+            let command = "CREATE SUBSCRIPTION ... WITH (create_slot = true)";
+            self.session.transaction.check_top_level(command, &self.session.backend)?;
         }
-        self.rebase();
-        let object = match (changed(&self.snapshot(), statement), &statement.action) {
+        self.session.transaction().rebase();
+        let object = match (changed(&self.session.snapshot(), statement), &statement.action) {
             (Err(error), SubscriptionAction::Drop { if_exists: true })
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
-                self.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
+                self.session.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
                 return Ok(RunningStatement::done(statement.tag()));
             }
             (object, _) => object?,
         };
-        self.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+        self.session.gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
         let subscription = object.subscription().cloned().unwrap_or_default();
-        self.check_subscription(statement, object.id, &subscription).await?;
+        self.check_subscription(object.id, &subscription).await?;
         if let (SubscriptionAction::Drop { .. }, Some(slot)) = (&statement.action, &subscription.slot_name) {
-            return self.drop_with_slot(statement, object.id, &subscription, slot, single).await;
+            return self.drop_with_slot(object.id, &subscription, slot).await;
         }
         if statement.fetches_tables().is_some() {
-            return self.change_with_tables(statement, &subscription, creates_slot, single).await;
+            return self.change_with_tables(&subscription, creates_slot).await;
         }
-        let done = self.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
+        let done = self.session.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
                            to subscribe the tables";
-            self.outbox.add_notice(notice(Severity::Warning, message));
+            self.session.outbox.add_notice(notice(Severity::Warning, message));
         }
         Ok(done)
     }
 
     /// Makes the checks of a statement that the catalog alone cannot make. `subscription` is its result.
-    async fn check_subscription(
-        &mut self,
-        statement: &SubscriptionStatement,
-        id: u32,
-        subscription: &Subscription,
-    ) -> SqlResult<()> {
-        match &statement.action {
+    async fn check_subscription(&mut self, id: u32, subscription: &Subscription) -> SqlResult<()> {
+        match &self.statement.action {
             SubscriptionAction::Create { .. } | SubscriptionAction::SetConnection(_) => {
-                self.node.publishers().into_iter().try_for_each(|connector| connector.check(&subscription.connection))
+                let connector = self.session.node.publishers();
+                connector.into_iter().try_for_each(|connector| connector.check(&subscription.connection))
             }
             SubscriptionAction::Refresh(_) => {
-                self.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.backend)
+                self.session.transaction.check_top_level("ALTER SUBSCRIPTION ... REFRESH", &self.session.backend)
             }
-            SubscriptionAction::ChangePublications(..) if statement.fetches_tables().is_some() => {
-                self.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.backend)
+            SubscriptionAction::ChangePublications(..) if self.statement.fetches_tables().is_some() => {
+                self.session.transaction.check_top_level("ALTER SUBSCRIPTION with refresh", &self.session.backend)
             }
             SubscriptionAction::Drop { .. } if subscription.slot_name.is_some() => {
-                self.transaction.check_top_level("DROP SUBSCRIPTION", &self.backend)
+                self.session.transaction.check_top_level("DROP SUBSCRIPTION", &self.session.backend)
             }
-            SubscriptionAction::Skip(_) if !self.snapshot().is_superuser() => {
+            SubscriptionAction::Skip(_) if !self.session.snapshot().is_superuser() => {
                 Err(denied("must be superuser to skip transaction"))
             }
             SubscriptionAction::Skip(Some(_)) => {
-                let client = self.gateway.client().clone();
+                let client = self.session.gateway.client().clone();
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
                 let (skipped, applied) =
                     (Lsn(subscription.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
@@ -136,41 +135,40 @@ impl Session {
         }
     }
 
-    async fn connect_publisher(&mut self, name: &str, subscription: &Subscription) -> SqlResult<Publisher> {
-        let (connector, guard) = (self.node.publishers().cloned(), self.guard());
-        guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, name)).await
+    async fn connect_publisher(&mut self, subscription: &Subscription) -> SqlResult<Publisher> {
+        let (connector, guard) = (self.session.node.publishers().cloned(), self.session.guard());
+        guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, &self.statement.name)).await
     }
 
     /// Runs a statement that asks the publisher for its tables, and that may create the subscription's slot.
     async fn change_with_tables(
         &mut self,
-        statement: &SubscriptionStatement,
         subscription: &Subscription,
         creates_slot: bool,
-        single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (mut publisher, guard) = (self.connect_publisher(&statement.name, subscription).await?, self.guard());
+        let (mut publisher, guard) = (self.connect_publisher(subscription).await?, self.session.guard());
         let missing = guard.run(publisher.missing_publications(&subscription.publications)).await?;
-        if !missing.is_empty() && !matches!(statement.action, SubscriptionAction::Refresh(_)) {
+        if !missing.is_empty() && !matches!(self.statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
             let message = format!("{noun} \"{}\" {verb} not exist on the publisher", missing.join("\", \""));
-            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
+            self.session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::UNDEFINED_OBJECT, message));
         }
         let names = guard.run(publisher.tables(&subscription.publications)).await?;
-        let tables = local_tables(&self.snapshot(), &names)?;
+        let tables = local_tables(&self.session.snapshot(), &names)?;
         let slot = subscription.slot_name.as_deref().filter(|_| creates_slot);
         if let Some(slot) = slot {
             guard.run(publisher.create_slot(slot)).await?;
-            self.outbox
-                .add_notice(notice(Severity::Notice, format!("created replication slot \"{slot}\" on publisher")));
+            let message = format!("created replication slot \"{slot}\" on publisher");
+            self.session.outbox.add_notice(notice(Severity::Notice, message));
         }
-        let done = self.schema_change(SchemaStatement::Subscription(statement, Some(&tables)), single).await;
+        let done =
+            self.session.schema_change(SchemaStatement::Subscription(self.statement, Some(&tables)), self.single).await;
         if let (Err(error), Some(slot)) = (&done, slot)
             && error.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
         {
             let message = format!("replication slot \"{slot}\" is left on the publisher: {}", error.message);
-            self.outbox.add_notice(notice(Severity::Warning, message));
+            self.session.outbox.add_notice(notice(Severity::Warning, message));
         }
         done
     }
@@ -178,13 +176,11 @@ impl Session {
     /// Runs DROP SUBSCRIPTION with its slot. The session holds the origin meanwhile, so that no worker uses the slot.
     async fn drop_with_slot(
         &mut self,
-        statement: &SubscriptionStatement,
         id: u32,
         subscription: &Subscription,
         slot: &str,
-        single: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut publisher = self.connect_publisher(&statement.name, subscription).await.map_err(|error| {
+        let mut publisher = self.connect_publisher(subscription).await.map_err(|error| {
             let cause = error.message.trim_start_matches("could not connect to the publisher: ");
             let message =
                 format!("could not connect to publisher when attempting to drop replication slot \"{slot}\": {cause}");
@@ -193,7 +189,8 @@ impl Session {
                  SET (slot_name = NONE) to disassociate it from the slot.",
             )
         })?;
-        let (client, holder, guard) = (self.gateway.client().clone(), self.origin_holder(), self.guard());
+        let (client, holder, guard) =
+            (self.session.gateway.client().clone(), self.session.view().origin_holder(), self.session.guard());
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
         let dropped = async {
             if let Some(origin) = &origin {
@@ -203,9 +200,9 @@ impl Session {
         };
         let done = match guard.run(Box::pin(dropped)).await {
             Ok(()) => {
-                self.outbox
-                    .add_notice(notice(Severity::Notice, format!("dropped replication slot \"{slot}\" on publisher")));
-                self.schema_change(SchemaStatement::Subscription(statement, None), single).await
+                let message = format!("dropped replication slot \"{slot}\" on publisher");
+                self.session.outbox.add_notice(notice(Severity::Notice, message));
+                self.session.schema_change(SchemaStatement::Subscription(self.statement, None), self.single).await
             }
             Err(error) => Err(error),
         };
@@ -216,54 +213,54 @@ impl Session {
         }
         done
     }
+}
 
-    /// Adds a statement's change of the catalog to `pending`, and writes the subscription's other state in the open
-    /// transaction. `tables` has the ids of the tables that the subscription is to have. Returns the command tag.
-    pub(crate) async fn change_subscription(
-        &mut self,
-        pending: &mut PendingDdl,
-        statement: &SubscriptionStatement,
-        tables: Option<&[u32]>,
-    ) -> SqlResult<&'static str> {
-        let mut object: ObjectDescriptor = changed(&pending.catalog, statement)?;
-        let txn = self.txn().await?;
-        if matches!(statement.action, SubscriptionAction::Drop { .. }) {
-            origin::remove(&txn, &origin_name(object.id)).await?;
-            state::remove(&txn, object.id).await?;
-            pending.drop_object(object.id);
-            return Ok(statement.tag());
-        }
-        if matches!(statement.action, SubscriptionAction::Create { .. }) {
-            object.id = self.gateway.new_ids(1).await?;
-            origin::create(&txn, &origin_name(object.id)).await?;
-            state::create(&txn, object.id).await?;
-        }
-        if let Some((tables, copies)) = tables.zip(statement.fetches_tables()) {
-            state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready })
-                .await?;
-        }
-        pending.put_object(Arc::new(object));
-        Ok(statement.tag())
+/// Adds a statement's change of the catalog to `pending`, and writes the subscription's other state in the open
+/// transaction. `tables` has the ids of the tables that the subscription is to have. Returns the command tag.
+pub(crate) async fn change_subscription(
+    access: &mut TransactionAccess<'_>,
+    pending: &mut PendingDdl,
+    statement: &SubscriptionStatement,
+    tables: Option<&[u32]>,
+) -> SqlResult<&'static str> {
+    let mut object: ObjectDescriptor = changed(&pending.catalog, statement)?;
+    let txn = access.txn().await?;
+    if matches!(statement.action, SubscriptionAction::Drop { .. }) {
+        origin::remove(&txn, &origin_name(object.id)).await?;
+        state::remove(&txn, object.id).await?;
+        pending.drop_object(object.id);
+        return Ok(statement.tag());
     }
+    if matches!(statement.action, SubscriptionAction::Create { .. }) {
+        object.id = access.gateway.new_ids(1).await?;
+        origin::create(&txn, &origin_name(object.id)).await?;
+        state::create(&txn, object.id).await?;
+    }
+    if let Some((tables, copies)) = tables.zip(statement.fetches_tables()) {
+        state::set_tables(&txn, object.id, tables, if copies { TablePhase::Waiting } else { TablePhase::Ready })
+            .await?;
+    }
+    pending.put_object(Arc::new(object));
+    Ok(statement.tag())
+}
 
-    /// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
-    pub(crate) async fn reset_subscription_statistics(&mut self, oid: Option<&Datum>) -> SqlResult<()> {
-        origins::check_execute(&self.snapshot(), RESET_STATISTICS)?;
-        let oid = oid.and_then(Datum::as_i64);
-        if oid == Some(0) {
-            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
-        }
-        let mut ids = Vec::from_iter(self.catalog.current().subscriptions().map(|(object, _)| object.id));
-        ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
-        let (client, reset_us) = (self.gateway.client().clone(), self.gateway.now_us());
-        for id in ids {
-            let reset = |report: &mut Report| {
-                (report.apply_errors, report.copy_errors, report.missing_rows, report.reset_us) = (0, 0, 0, reset_us);
-            };
-            state::update_report(&client, id, reset).await?;
-        }
-        Ok(())
+/// Implements `pg_stat_reset_subscription_stats`, for which NULL means all subscriptions.
+pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: Option<&Datum>) -> SqlResult<()> {
+    origins::check_execute(&view.snapshot(), RESET_STATISTICS)?;
+    let oid = oid.and_then(Datum::as_i64);
+    if oid == Some(0) {
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid subscription OID 0"));
     }
+    let mut ids = Vec::from_iter(view.catalog.current().subscriptions().map(|(object, _)| object.id));
+    ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
+    let (client, reset_us) = (view.gateway.client().clone(), view.gateway.now_us());
+    for id in ids {
+        let reset = |report: &mut Report| {
+            (report.apply_errors, report.copy_errors, report.missing_rows, report.reset_us) = (0, 0, 0, reset_us);
+        };
+        state::update_report(&client, id, reset).await?;
+    }
+    Ok(())
 }
 
 /// Ends the session that holds an origin, and makes `holder` hold it.

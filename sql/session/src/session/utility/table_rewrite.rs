@@ -29,13 +29,10 @@ use ddl::{
 };
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
-use pg::{
-    ParsedStatement,
-    ddl::{Ddl, DdlEvent, Utility},
-};
+use pg::ddl::{Ddl, DdlEvent, Utility};
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
-use super::{command::SchemaStatement, dry_run::DryRun};
+use super::{command::SchemaStatement, dry_run::DryRun, event_triggers::WatchedCommand};
 use crate::session::{Session, transaction::RoutineState};
 
 /// The oid of a table that is rewritten, and the reasons.
@@ -147,66 +144,6 @@ impl RoutineState {
 }
 
 impl Session {
-    /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
-    /// error of the command that does not depend on rows.
-    pub(crate) async fn begin_rewrites(&mut self, parsed: &ParsedStatement) -> SqlResult<()> {
-        let found = match AlterStoredType::of(parsed.text()) {
-            Some(alter) => self.rewrites_of_type(&alter, parsed.text()).await?,
-            None => self.rewrites_of_table(parsed).await?,
-        };
-        let Some((queue, dry_run)) = found else { return Ok(()) };
-        dry_run.notices.iter().for_each(|notice| self.backend.notice(notice.clone()));
-        self.transaction.routines.command_frame()?.rewrites =
-            RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
-        self.fire_rewrites(1)?;
-        self.transaction.routines.command_frame()?.rewrites.is_under_way = true;
-        Ok(())
-    }
-
-    /// Returns the events and the dry run of an ALTER TABLE; `None` if the statement rewrites no table.
-    async fn rewrites_of_table(
-        &mut self,
-        parsed: &ParsedStatement,
-    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
-        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(parsed, &self.backend.database.name) else { return Ok(None) };
-        let Ddl::AlterTable(alter) = &*ddl else { return Ok(None) };
-        let statement = SchemaStatement::Ddl(&ddl, parsed.text());
-        self.begin_schema_change(statement).await?;
-        let catalog = self.snapshot();
-        let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
-        let zone = &self.settings.format.time_zone;
-        let rewrites =
-            rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &self.session_snapshot(), zone);
-        if rewrites.is_empty() {
-            return Ok(None);
-        }
-        self.check_tables_not_in_use(Some(&*ddl), &catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
-        Ok(Some((rewrites.into(), self.dry_run(statement).await?)))
-    }
-
-    /// Like [`Self::rewrites_of_table`], for the typed tables that follow an ALTER TYPE.
-    async fn rewrites_of_type(
-        &mut self,
-        alter: &AlterStoredType,
-        sql: &str,
-    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
-        let statement = SchemaStatement::Define(sql, "ALTER TYPE");
-        self.begin_schema_change(statement).await?;
-        if !alter.alters_typed_tables(&self.snapshot()) {
-            return Ok(None);
-        }
-        let dry_run = self.dry_run(statement).await?;
-        let (catalog, session_snapshot, zone) =
-            (self.snapshot(), self.session_snapshot(), &self.settings.format.time_zone);
-        let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
-        tables.sort_by_key(|table| table.id);
-        let rewrites = tables
-            .iter()
-            .flat_map(|table| rewrite_reason::of(&catalog, (table, false), &actions, &session_snapshot, zone));
-        let rewrites = VecDeque::from_iter(rewrites);
-        Ok((!rewrites.is_empty()).then_some((rewrites, dry_run)))
-    }
-
     /// Fires the next `count` events of the innermost command, as far as it has any.
     fn fire_rewrites(&mut self, count: usize) -> SqlResult<()> {
         for _ in 0..count {
@@ -239,5 +176,65 @@ impl Session {
         let rewrites = &mut self.transaction.routines.command_frame()?.rewrites;
         *rewrites = RewriteEvents { queue: std::mem::take(&mut rewrites.queue), ..RewriteEvents::default() };
         self.fire_rewrites(usize::MAX)
+    }
+}
+
+impl WatchedCommand<'_> {
+    /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
+    /// error of the command that does not depend on rows.
+    pub(crate) async fn begin_rewrites(&mut self) -> SqlResult<()> {
+        let found = match AlterStoredType::of(self.parsed.text()) {
+            Some(alter) => self.rewrites_of_type(&alter).await?,
+            None => self.rewrites_of_table().await?,
+        };
+        let Some((queue, dry_run)) = found else { return Ok(()) };
+        dry_run.notices.iter().for_each(|notice| self.session.backend.notice(notice.clone()));
+        self.session.transaction.routines.command_frame()?.rewrites =
+            RewriteEvents { queue, dry_run, ..RewriteEvents::default() };
+        self.session.fire_rewrites(1)?;
+        self.session.transaction.routines.command_frame()?.rewrites.is_under_way = true;
+        Ok(())
+    }
+
+    /// Returns the events and the dry run of an ALTER TABLE; `None` if the statement rewrites no table.
+    async fn rewrites_of_table(&mut self) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+        let Ok(Some(Utility::Ddl(ddl))) = Utility::of(self.parsed, &self.session.backend.database.name) else {
+            return Ok(None);
+        };
+        let Ddl::AlterTable(alter) = &*ddl else { return Ok(None) };
+        let statement = SchemaStatement::Ddl(&ddl, self.parsed.text());
+        self.session.transaction().begin_schema_change(statement).await?;
+        let catalog = self.session.snapshot();
+        let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
+        let (zone, session_snapshot) =
+            (&self.session.settings.format.time_zone, self.session.view().session_snapshot());
+        let rewrites = rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &session_snapshot, zone);
+        if rewrites.is_empty() {
+            return Ok(None);
+        }
+        self.session.check_tables_not_in_use(Some(&*ddl), &catalog, &PendingDdl::new(&catalog), "ALTER TABLE").await?;
+        Ok(Some((rewrites.into(), self.session.dry_run(statement).await?)))
+    }
+
+    /// Like [`Self::rewrites_of_table`], for the typed tables that follow an ALTER TYPE.
+    async fn rewrites_of_type(
+        &mut self,
+        alter: &AlterStoredType,
+    ) -> SqlResult<Option<(VecDeque<TableRewrite>, DryRun)>> {
+        let statement = SchemaStatement::Define(self.parsed.text(), "ALTER TYPE");
+        self.session.transaction().begin_schema_change(statement).await?;
+        if !alter.alters_typed_tables(&self.session.snapshot()) {
+            return Ok(None);
+        }
+        let dry_run = self.session.dry_run(statement).await?;
+        let (catalog, session_snapshot, zone) =
+            (self.session.snapshot(), self.session.view().session_snapshot(), &self.session.settings.format.time_zone);
+        let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
+        tables.sort_by_key(|table| table.id);
+        let rewrites = tables
+            .iter()
+            .flat_map(|table| rewrite_reason::of(&catalog, (table, false), &actions, &session_snapshot, zone));
+        let rewrites = VecDeque::from_iter(rewrites);
+        Ok((!rewrites.is_empty()).then_some((rewrites, dry_run)))
     }
 }

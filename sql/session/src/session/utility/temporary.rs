@@ -21,7 +21,7 @@ use crate::session::{Session, node::SqlNode};
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
     pub(crate) async fn run_commit_actions(&mut self) -> SqlResult<()> {
-        let (catalog, schema) = (self.snapshot(), self.temporary_schema());
+        let (catalog, schema) = (self.snapshot(), self.view().temporary_schema());
         let tables = |action| {
             Vec::from_iter(catalog.tables().filter(|table| table.family.on_commit == action && table.schema == schema))
         };
@@ -64,7 +64,7 @@ impl Session {
         }
         let statement = Ddl::Truncate(Truncate { tables, restart_identity: false, cascade: false });
         // Truncate as the superuser, because the tables may belong to different roles that the session has acted as.
-        let depth = self.enter_frame(&[], Some(POSTGRES_OID))?;
+        let depth = self.settings_editor().enter_frame(&[], Some(POSTGRES_OID))?;
         let changed = self.change_schema(SchemaStatement::Ddl(&statement, "ON COMMIT DELETE ROWS"), false).await;
         self.settings.leave_frames(depth);
         changed.map(drop)
@@ -72,10 +72,10 @@ impl Session {
 
     /// Drops all objects in the session's temporary schema.
     pub(crate) async fn drop_temporary(&mut self) {
-        if self.has_temporary {
+        if self.names.has_temporary {
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
-            self.has_temporary = self.transaction.in_block();
-            self.empty_schema(&self.temporary_schema()).await;
+            self.names.has_temporary = self.transaction.in_block();
+            self.empty_schema(&self.view().temporary_schema()).await;
         }
     }
 

@@ -10,7 +10,7 @@ use pg::{Rows, Value};
 use replication::Lsn;
 
 use super::slots;
-use crate::session::Session;
+use crate::session::SessionView;
 
 /// The cluster's timeline. A failover does not fork the history, so there is only one.
 pub(super) const TIMELINE: i32 = 1;
@@ -21,27 +21,25 @@ const CATALOG_VERSION: i32 = 202_209_061;
 /// The number of columns from `next_xid` to `newest_commit_ts_xid`. FlareDB has none of these counters.
 const COUNTERS: usize = 11;
 
-impl Session {
-    /// Returns the row of `pg_control_system`.
-    pub(crate) fn control_system(&self) -> Rows {
-        let identifier = Value::Int8(system_identifier(&self.gateway));
-        vec![vec![Value::Int4(CONTROL_VERSION), Value::Int4(CATALOG_VERSION), identifier, self.checkpoint_time()]]
-    }
+/// Returns the row of `pg_control_system`.
+pub(crate) fn control_system(view: &SessionView<'_>) -> Rows {
+    let identifier = Value::Int8(system_identifier(view.gateway));
+    vec![vec![Value::Int4(CONTROL_VERSION), Value::Int4(CATALOG_VERSION), identifier, checkpoint_time(view)]]
+}
 
-    /// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
-    pub(crate) async fn control_checkpoint(&mut self) -> SqlResult<Rows> {
-        let position = Lsn::at(slots::closed_timestamp(&self.gateway).await?).0.cast_signed();
-        let (redo_wal_file, full_page_writes, logical_decoding) = (Value::Null, Value::Bool(true), Value::Bool(true));
-        let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
-        row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
-        row.extend(std::iter::repeat_n(Value::Null, COUNTERS));
-        row.push(self.checkpoint_time());
-        Ok(vec![row])
-    }
+/// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
+pub(crate) async fn control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows> {
+    let position = Lsn::at(slots::closed_timestamp(view.gateway).await?).0.cast_signed();
+    let (redo_wal_file, full_page_writes, logical_decoding) = (Value::Null, Value::Bool(true), Value::Bool(true));
+    let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
+    row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
+    row.extend(std::iter::repeat_n(Value::Null, COUNTERS));
+    row.push(checkpoint_time(view));
+    Ok(vec![row])
+}
 
-    fn checkpoint_time(&self) -> Value {
-        Value::TimestampTz(self.now_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
-    }
+fn checkpoint_time(view: &SessionView<'_>) -> Value {
+    Value::TimestampTz(view.now_us() - i64::from(POSTGRES_EPOCH_DAYS) * DAY_US)
 }
 
 /// Returns the cluster's id as a `bigint` that is not negative.

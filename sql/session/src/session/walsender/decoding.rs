@@ -7,23 +7,21 @@ use pg::{Rows, Value};
 use replication::{ChangeSource, Decoder, Lsn, Output, OutputOptions, OutputSettings};
 
 use crate::session::{
-    Session,
+    SessionView,
     host::{SessionHost, nested_reads::note_observation},
 };
 
-impl Session {
-    /// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the
-    /// session has now. Fails with 72000 if garbage collection has passed `start`.
-    pub(crate) async fn decoder(&mut self, start: Lsn, options: OutputOptions) -> SqlResult<Decoder> {
-        let source = ChangeSource {
-            client: self.gateway.client().clone(),
-            database: self.backend.database.id,
-            spill: self.gateway.spill_space(&self.backend),
-        };
-        let (format, session_snapshot) = (self.settings.format.clone(), Arc::new(self.session_snapshot()));
-        let settings = OutputSettings { format, session_snapshot, encoding: self.client_encoding() };
-        Box::pin(Decoder::new(source, start, options, settings)).await
-    }
+/// Creates a decoder for the commits at or after `start` in the session's database. It keeps the settings that the
+/// session has now. Fails with 72000 if garbage collection has passed `start`.
+pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: OutputOptions) -> SqlResult<Decoder> {
+    let source = ChangeSource {
+        client: view.gateway.client().clone(),
+        database: view.backend.database.id,
+        spill: view.gateway.spill_space(view.backend),
+    };
+    let (format, session_snapshot) = (view.settings.format.clone(), Arc::new(view.session_snapshot()));
+    let settings = OutputSettings { format, session_snapshot, encoding: view.settings.typed.client_encoding };
+    Box::pin(Decoder::new(source, start, options, settings)).await
 }
 
 /// The arguments of `pg_logical_slot_get_changes` and its kin.
@@ -108,7 +106,7 @@ impl SessionHost<'_> {
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         note_observation();
         let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
-        let mut slot = self.guard.block_on(Box::pin(session.slots().acquire_slot(request.slot)))??;
+        let mut slot = self.guard.block_on(Box::pin(session.transaction().slots().acquire_slot(request.slot)))??;
         let options = OutputOptions::parse(&request.options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(
@@ -119,8 +117,8 @@ impl SessionHost<'_> {
         }
         let closing = replication::closed_timestamp(session.gateway.client(), &*self.guard.clock);
         let present = Lsn::at(self.guard.block_on(closing)??);
-        let mut decoder =
-            self.guard.block_on(session.decoder(slot.begin_read(Lsn::default(), &options)?, options))??;
+        let start = slot.begin_read(Lsn::default(), &options)?;
+        let mut decoder = self.guard.block_on(new_decoder(&session.view(), start, options))??;
         decoder.stop_at(request.end.map_or(present, |end| end.min(present)));
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {

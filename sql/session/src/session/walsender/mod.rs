@@ -9,7 +9,7 @@
 //! | `slots` | replication slots |
 
 mod command;
-mod control_data;
+pub(super) mod control_data;
 mod decoding;
 mod sender;
 pub mod slots;

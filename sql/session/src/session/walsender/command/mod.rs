@@ -5,23 +5,27 @@ mod grammar;
 use std::sync::Arc;
 
 use ::replication::{Lsn, OutputOptions};
-use catalog::types::FormatSettings;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::{Datum, PgType},
+    types::{Datum, FormatSettings, PgType},
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::thread;
 use table::write::Isolation;
 
 use self::grammar::{Command, NewSlot, SnapshotAction};
-use super::{control_data, slots};
-use super::{control_data::TIMELINE, sender::WalSender};
-use crate::session::transaction::OpenTransaction;
-use crate::session::transaction::snapshots;
+use super::{
+    control_data::{self, TIMELINE},
+    decoding::new_decoder,
+    sender::WalSender,
+    slots,
+};
 use crate::{
     field::Field,
-    session::{RowBatch, RowShape, Session},
+    session::{
+        RowBatch, RowShape, Session, SessionView, TransactionAccess,
+        transaction::{OpenTransaction, snapshots},
+    },
 };
 
 /// The answer to a replication command.
@@ -52,84 +56,84 @@ impl Session {
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
             (self.deadline, self.transaction.message_us) = (None, None);
-            self.log_replication_command(text);
+            self.log().replication_command(text);
             let command = command?;
             self.transaction.check()?;
-            self.run_replication_command(command).await.map(Some)
+            run_replication_command(&mut self.transaction(), command).await.map(Some)
         })
     }
+}
 
-    async fn run_replication_command(&mut self, command: Command) -> SqlResult<CommandResponse> {
-        let guard = self.guard();
-        let (tag, output) = match command {
-            Command::IdentifySystem => ("IDENTIFY_SYSTEM", guard.run(self.identify_system().boxed()).await?),
-            Command::CreateSlot(slot) => ("CREATE_REPLICATION_SLOT", self.create_replication_slot(slot).boxed().await?),
-            Command::DropSlot { slot, wait } => {
-                guard.run(self.slots().drop_slot(&slot, wait).boxed()).await?;
-                ("DROP_REPLICATION_SLOT", CommandOutput::Nothing)
-            }
-            Command::Start { slot, start, options } => {
-                ("START_REPLICATION", self.start_replication(&slot, start, &options).boxed().await?)
-            }
-        };
-        Ok(CommandResponse { output, tag })
-    }
-
-    async fn identify_system(&mut self) -> SqlResult<CommandOutput> {
-        let position = Lsn::at(slots::closed_timestamp(&self.gateway).await?);
-        Ok(only_row(
-            &self.settings.format,
-            vec![
-                ("systemid", PgType::Text, Datum::text(control_data::system_identifier(&self.gateway).to_string())),
-                ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
-                ("xlogpos", PgType::Text, Datum::text(position.to_string())),
-                ("dbname", PgType::Text, Datum::text(self.backend.database.name.clone())),
-            ],
-        ))
-    }
-
-    async fn create_replication_slot(&mut self, slot: NewSlot) -> SqlResult<CommandOutput> {
-        check_snapshot_action(slot.snapshot, self.transaction.open())?;
-        let (position, ts) = self.slots().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
-        let snapshot_name = match slot.snapshot {
-            SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(&self.gateway, &self.backend, ts)),
-            SnapshotAction::Use => {
-                let txn = self.gateway.client().begin_with_snapshot(ts).await?;
-                self.adopt_txn(&txn)?.is_only_for_locks = false;
-                self.backend.set_slot_snapshot();
-                Datum::Null
-            }
-            SnapshotAction::Nothing => Datum::Null,
-        };
-        Ok(only_row(
-            &self.settings.format,
-            vec![
-                ("slot_name", PgType::Text, Datum::text(slot.name)),
-                ("consistent_point", PgType::Text, Datum::text(position.to_string())),
-                ("snapshot_name", PgType::Text, snapshot_name),
-                ("output_plugin", PgType::Text, Datum::text(slot.plugin)),
-            ],
-        ))
-    }
-
-    async fn start_replication(
-        &mut self,
-        slot: &str,
-        start: Lsn,
-        options: &[(String, Option<String>)],
-    ) -> SqlResult<CommandOutput> {
-        if self.transaction.in_block() {
-            let message = "START_REPLICATION cannot run inside a transaction block";
-            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+async fn run_replication_command(access: &mut TransactionAccess<'_>, command: Command) -> SqlResult<CommandResponse> {
+    let guard = access.guard();
+    let (tag, output) = match command {
+        Command::IdentifySystem => ("IDENTIFY_SYSTEM", guard.run(identify_system(&access.view()).boxed()).await?),
+        Command::CreateSlot(slot) => ("CREATE_REPLICATION_SLOT", create_replication_slot(access, slot).boxed().await?),
+        Command::DropSlot { slot, wait } => {
+            guard.run(access.slots().drop_slot(&slot, wait).boxed()).await?;
+            ("DROP_REPLICATION_SLOT", CommandOutput::Nothing)
         }
-        let slot = self.slots().acquire_slot(slot).await?;
-        let options = OutputOptions::parse(options)?;
-        let decoder = self.decoder(slot.begin_read(start, &options)?, options).await?;
-        let end_position = Lsn::at(slots::closed_timestamp(&self.gateway).await?);
-        // On a thread of its own the connection would block while it reads from the client, and so stop sending.
-        thread::leave().await;
-        Ok(CommandOutput::Stream(Box::new(WalSender::new(self, slot, decoder, end_position))))
+        Command::Start { slot, start, options } => {
+            ("START_REPLICATION", start_replication(access, &slot, start, &options).boxed().await?)
+        }
+    };
+    Ok(CommandResponse { output, tag })
+}
+
+async fn identify_system(view: &SessionView<'_>) -> SqlResult<CommandOutput> {
+    let position = Lsn::at(slots::closed_timestamp(view.gateway).await?);
+    Ok(only_row(
+        &view.settings.format,
+        vec![
+            ("systemid", PgType::Text, Datum::text(control_data::system_identifier(view.gateway).to_string())),
+            ("timeline", PgType::Int4, Datum::Int4(TIMELINE)),
+            ("xlogpos", PgType::Text, Datum::text(position.to_string())),
+            ("dbname", PgType::Text, Datum::text(view.backend.database.name.clone())),
+        ],
+    ))
+}
+
+async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: NewSlot) -> SqlResult<CommandOutput> {
+    check_snapshot_action(slot.snapshot, access.transaction.open())?;
+    let (position, ts) = access.slots().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
+    let snapshot_name = match slot.snapshot {
+        SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(access.gateway, access.backend, ts)),
+        SnapshotAction::Use => {
+            let txn = access.gateway.client().begin_with_snapshot(ts).await?;
+            access.adopt_txn(&txn)?.is_only_for_locks = false;
+            access.backend.set_slot_snapshot();
+            Datum::Null
+        }
+        SnapshotAction::Nothing => Datum::Null,
+    };
+    Ok(only_row(
+        &access.settings.format,
+        vec![
+            ("slot_name", PgType::Text, Datum::text(slot.name)),
+            ("consistent_point", PgType::Text, Datum::text(position.to_string())),
+            ("snapshot_name", PgType::Text, snapshot_name),
+            ("output_plugin", PgType::Text, Datum::text(slot.plugin)),
+        ],
+    ))
+}
+
+async fn start_replication(
+    access: &mut TransactionAccess<'_>,
+    slot: &str,
+    start: Lsn,
+    options: &[(String, Option<String>)],
+) -> SqlResult<CommandOutput> {
+    if access.transaction.in_block() {
+        let message = "START_REPLICATION cannot run inside a transaction block";
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
+    let slot = access.slots().acquire_slot(slot).await?;
+    let options = OutputOptions::parse(options)?;
+    let decoder = new_decoder(&access.view(), slot.begin_read(start, &options)?, options).await?;
+    let end_position = Lsn::at(slots::closed_timestamp(access.gateway).await?);
+    // On a thread of its own the connection would block while it reads from the client, and so stop sending.
+    thread::leave().await;
+    Ok(CommandOutput::Stream(Box::new(WalSender::new(&access.view(), slot, decoder, end_position))))
 }
 
 /// Fails with 25001 or 25P01 unless the state of the transaction allows `action`.

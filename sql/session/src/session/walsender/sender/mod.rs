@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use self::protocol::StreamState;
 use super::slots::SlotGuard;
-use crate::session::{Session, settings::values::timeout};
+use crate::session::{SessionView, settings::values::timeout};
 
 pub use self::protocol::StreamMessage;
 
@@ -67,9 +67,9 @@ pub struct WalSender {
 
 impl WalSender {
     /// Creates the sender of what `decoder` reads from `slot`. `end_position` is the present position of the database.
-    pub(super) fn new(session: &Session, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
-        let clock = Arc::clone(&session.gateway.config().clock);
-        let limit = session.settings.show("wal_sender_timeout").ok().and_then(timeout);
+    pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
+        let clock = Arc::clone(&view.gateway.config().clock);
+        let limit = view.settings.show("wal_sender_timeout").ok().and_then(timeout);
         let ((queue, batches), decoder_clock) = (mpsc::channel(BATCHES_AHEAD), Arc::clone(&clock));
         let decoding = thread::drive(async move {
             if let Err(error) = decode(decoder, &queue, &*decoder_clock).await {
@@ -86,8 +86,8 @@ impl WalSender {
             uncounted: (0, 0),
             tick: clock.sleep(TICK),
             clock,
-            cancel: session.cancel_token(),
-            gateway: Arc::clone(&session.gateway),
+            cancel: view.backend.cancel.clone(),
+            gateway: Arc::clone(view.gateway),
         }
     }
 

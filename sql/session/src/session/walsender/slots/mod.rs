@@ -27,7 +27,7 @@ use replication::{
     },
 };
 
-use crate::session::Session;
+use crate::session::TransactionAccess;
 
 pub(crate) use self::guard::{SenderProgress, SlotGuard};
 pub(crate) use functions::is_function;
@@ -77,15 +77,15 @@ pub(crate) struct SlotAccess {
     has_schema_changes: bool,
 }
 
-impl Session {
+impl TransactionAccess<'_> {
     pub(crate) fn slots(&mut self) -> SlotAccess {
         let open = self.transaction.open();
         SlotAccess {
             has_schema_changes: open.as_ref().is_some_and(|open| open.pending.is_some()),
             txn: open.and_then(|open| open.txn.clone()),
-            gateway: Arc::clone(&self.gateway),
-            backend: Arc::clone(&self.backend),
-            catalog: Arc::clone(&self.catalog),
+            gateway: Arc::clone(self.gateway),
+            backend: Arc::clone(self.backend),
+            catalog: Arc::clone(self.catalog),
             snapshot: self.snapshot(),
             guard: self.guard(),
             lock_request: self.settings.lock_request("creating a replication slot"),

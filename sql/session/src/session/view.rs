@@ -1,26 +1,38 @@
-//! The catalog as a session sees it: with its user, its search path and its temporary tables.
+//! What a session's statements see: the catalog with the session's user, search path and temporary tables, and the
+//! settings and time of the transaction.
 
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     descriptor::TEMPORARY,
-    name::{INFORMATION_SCHEMA, PG_CATALOG},
+    error::{SqlError, SqlResult},
+    name::{INFORMATION_SCHEMA, PG_CATALOG, RelationName},
     role::acl,
     snapshot::{SearchPathAndRole, SessionRoles},
-    types::{FormatSettings, values},
+    types::{Datum, FormatSettings, PgType, values},
 };
+use gateway::cancel::StatementGuard;
 use parking_lot::Mutex;
+use pg::ddl::CreateTable;
+use table::write::Target;
 
-use crate::session::Session;
+use super::{SessionView, functions::OF_TRANSACTION, settings::Settings, transaction::State};
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
 /// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
 const MAX_VIEWS: usize = 4;
 
-/// The session's cached views of the catalog, one for each user and search path, the most recently used first.
+/// The state of name resolution, beside the search path and the user in the settings.
 #[derive(Default)]
-pub(crate) struct CatalogViews(Mutex<Vec<CachedView>>);
+pub(crate) struct NameResolution {
+    /// The cached views of the catalog, one for each user and search path, the most recently used first.
+    views: Mutex<Vec<CachedView>>,
+    /// Whether the session has created temporary objects.
+    pub has_temporary: bool,
+    /// Counts the changes that affect name resolution: of the schema, the search path or the user.
+    pub schema_changes: u64,
+}
 
 struct CachedView {
     catalog: Arc<CatalogSnapshot>,
@@ -33,7 +45,7 @@ struct CachedView {
     session_snapshot: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
 
-impl Session {
+impl SessionView<'_> {
     /// The schema of the session's temporary tables.
     pub(crate) fn temporary_schema(&self) -> String {
         format!("{TEMPORARY}{}_{}", self.gateway.id(), self.backend.pid)
@@ -60,7 +72,7 @@ impl Session {
             }
         }
         let begins_with_builtins = builtins_at == Some(0) && !begins_with_temporary;
-        let has_temporary = creating || self.has_temporary || begins_with_temporary;
+        let has_temporary = creating || self.names.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
         let snapshot_partitions = self.transaction.older_catalog(catalog).map_or_else(Vec::new, |older| {
@@ -83,9 +95,9 @@ impl Session {
     /// Returns the session's format settings with its effective search path, and with `now_us` as the current time.
     pub(crate) fn settings_at(&self, now_us: i64) -> FormatSettings {
         // `snapshot` is called for its side effect: it makes the current search path the first entry of
-        // `self.catalog_views`.
+        // `self.names.views`.
         self.snapshot();
-        let search_path = self.catalog_views.0.lock().first().map(|cached| Arc::clone(&cached.schemas));
+        let search_path = self.names.views.lock().first().map(|cached| Arc::clone(&cached.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
@@ -112,7 +124,7 @@ impl Session {
     /// setting has changed.
     pub fn shared_session_snapshot(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
-        let mut views = self.catalog_views.0.lock();
+        let mut views = self.names.views.lock();
         let Some(CachedView { session_snapshot, .. }) = views.first_mut() else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
@@ -125,10 +137,10 @@ impl Session {
         Arc::clone(session_snapshot)
     }
 
-    pub(crate) fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older = self.transaction.older_catalog(&catalog).map(|older| older.version);
-        let (path, session) = (self.settings.path(), (self.settings.actor(), self.has_temporary, older));
-        let mut views = self.catalog_views.0.lock();
+        let (path, session) = (self.settings.path(), (self.settings.actor(), self.names.has_temporary, older));
+        let mut views = self.names.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
         let is_same = |cached: &CachedView| {
             cached.session == session && (Arc::ptr_eq(&cached.path, path) || cached.path == *path)
@@ -140,17 +152,83 @@ impl Session {
         views.truncate(MAX_VIEWS - 1);
         let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
         let schemas = pg::authority::Authority::schemas(&*view).into();
-        views.insert(
-            0,
-            CachedView {
-                session_snapshot: None,
-                schemas,
-                catalog,
-                path: Arc::clone(path),
-                session,
-                view: Arc::clone(&view),
-            },
-        );
+        let path = Arc::clone(path);
+        views
+            .insert(0, CachedView { session_snapshot: None, schemas, catalog, path, session, view: Arc::clone(&view) });
         view
+    }
+
+    /// The catalog as this session's statements see it.
+    pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.catalog_view(match &self.transaction.state {
+            State::Open(open) => match &open.pending {
+                Some(pending) => Arc::clone(&pending.catalog),
+                None => self.catalog.of(self.backend.database.id),
+            },
+            _ => self.catalog.of(self.backend.database.id),
+        })
+    }
+
+    /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
+    pub(crate) fn now_us(&self) -> i64 {
+        match &self.transaction.state {
+            State::Open(open) => open.now_us,
+            _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
+        }
+    }
+
+    /// Returns the session's format settings, with the transaction's start time as the current time.
+    pub fn timed_settings(&self) -> FormatSettings {
+        self.settings_at(self.now_us())
+    }
+
+    /// Returns the guard that interrupts the running statement.
+    pub fn guard(&self) -> StatementGuard {
+        let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
+        StatementGuard { cancel, clock, deadline: self.deadline }
+    }
+
+    /// Returns a copy of the settings as SHOW reports them, including the current transaction's modes.
+    pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
+        let mut settings = self.settings.clone();
+        let (read_only, deferrable) = match &self.transaction.state {
+            State::Open(open) => (open.read_only, open.deferrable),
+            _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
+        };
+        let shown = |truth| if truth { "on" } else { "off" };
+        let values = [self.transaction.isolation(self.settings)?.name(), shown(read_only), shown(deferrable)];
+        for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
+            if settings.show(name)? != value {
+                settings.put(name, value.to_owned());
+            }
+        }
+        Ok(settings)
+    }
+
+    /// Resolves an object's name to a value of `regclass` or another OID alias type.
+    pub(crate) fn resolve_object_name(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
+        let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
+        values::datum(names.input(pg_type.oid(), text, &self.session_snapshot())?, pg_type.plain())
+    }
+
+    /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if
+    /// there is no schema to create the table in.
+    pub(crate) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
+        let catalog = self.snapshot();
+        let schema = catalog
+            .seen_from(self.search_path_and_role(&catalog, true))
+            .creation_schema(&create.name, create.temporary)?;
+        Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
+    }
+
+    /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
+    pub fn to_sql_error(&self, error: kv::Error) -> SqlError {
+        if let kv::Error::AlreadyExists { key } = &error
+            && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
+            && let Some(table) = self.snapshot().tables().find(|table| table.storage_id == storage_id)
+        {
+            return Target::new(Arc::clone(table)).duplicate_key(key);
+        }
+        error.into()
     }
 }

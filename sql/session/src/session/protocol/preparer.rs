@@ -1,0 +1,142 @@
+//! Turns the text of a statement into a [`PreparedStatement`], from the node's plan cache if possible.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    types::PgType,
+};
+use pg::control::ControlStatement;
+use syntax::{Command, InnerStatement, PrepareStatement};
+
+use super::{
+    portal::{Portal, PreparedStatement, RunningStatement},
+    simple::trim_statement,
+};
+use crate::{
+    field::Field,
+    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
+    session::{
+        Preparer,
+        host::tables::PreparedSource,
+        utility::{self, ClassifiedStatement, control::show_fields},
+    },
+};
+
+impl Preparer<'_> {
+    /// Prepares the statement of a Parse message. An oid of 0 in `param_oids` means that the type is inferred.
+    pub(crate) fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
+        let type_of = |oid: &u32| {
+            PgType::from_oid(*oid)
+                .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
+        };
+        let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
+        let catalog = self.access.snapshot();
+        if self.access.transaction.check().is_ok()
+            && let Some((plan, command, analysis)) =
+                self.node.planner.find_text(sql, &declared, self.access.settings.cache_scope(&catalog))
+        {
+            let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
+            return Ok(PreparedStatement {
+                command,
+                declared,
+                analysis: Some(analysis),
+                ..PreparedStatement::new(sql.to_owned(), plan)
+            });
+        }
+        if syntax::split(sql).len() > 1 {
+            return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
+        }
+        let classified = utility::classify(sql, &self.access.backend.database.name)?;
+        let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
+        if let Some(analysis) = &prepared.analysis {
+            let scope = self.access.settings.cache_scope(&analysis.catalog);
+            self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
+        }
+        Ok(prepared)
+    }
+
+    /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
+    /// Only texts with a single statement are cached.
+    pub(crate) fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
+        self.access.transaction.check().ok()?;
+        let (sql, catalog, planner) = (trim_statement(sql), self.access.snapshot(), &self.node.planner);
+        let scope = self.access.settings.cache_scope(&catalog);
+        let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
+            let (plan, ..) = planner.find_text(sql, &[], scope)?;
+            plan.param_types.is_empty().then_some((plan, Vec::new()))
+        })?;
+        let prepared =
+            PreparedStatement { unparsed: true, simple: true, ..PreparedStatement::new(sql.to_owned(), plan) };
+        Some(Portal::new(Arc::new(prepared), params))
+    }
+
+    /// Runs PREPARE: plans the inner statement and stores it under its name.
+    pub(crate) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
+        let InnerStatement { sql, at, command } = &prepare.inner;
+        let catalog = self.access.snapshot();
+        let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
+        let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
+        // PostgreSQL shows the client's whole message as the text of a prepared statement.
+        let is_in_function = self.access.transaction.is_in_function();
+        let message = if is_in_function { text.to_owned() } else { self.access.backend.current_query() };
+        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
+        let prepared = prepared.map_err(|error| error.shifted(*at))?;
+        let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
+        self.statements.add(&prepare.name, prepared, || PreparedSource::new(&message, true, self.access.gateway))?;
+        Ok(RunningStatement::done("PREPARE"))
+    }
+
+    /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
+    pub(crate) fn prepare_classified(
+        &mut self,
+        sql: String,
+        classified: ClassifiedStatement,
+        declared: Vec<PgType>,
+    ) -> SqlResult<PreparedStatement> {
+        self.access.rebase();
+        let utility = match classified {
+            ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
+            ClassifiedStatement::Utility(utility) => utility,
+        };
+        self.access.transaction.check()?;
+        let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
+        Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
+    }
+
+    pub(crate) fn prepare_command(
+        &mut self,
+        sql: String,
+        command: Command,
+        declared: Vec<PgType>,
+    ) -> SqlResult<PreparedStatement> {
+        let catalog = self.access.snapshot();
+        let session_snapshot = self.access.view().session_snapshot_in(Arc::clone(&catalog));
+        let options = PlanOptions { declared: &declared, session_snapshot: &session_snapshot };
+        let plan = self.node.planner.plan(&sql, &command, &catalog, options);
+        // In a failed transaction, 25P02 takes precedence over any planning error.
+        if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
+            self.access.transaction.check()?;
+        }
+        let mut plan = plan?;
+        if let Some(fields) = self.result_fields(&command) {
+            plan.fields = Some(fields);
+        }
+        // Treat the inferred parameter types as declared, so that replanning keeps them.
+        let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
+        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, session_snapshot })));
+        Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
+    }
+
+    /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.
+    fn result_fields(&self, command: &Command) -> Option<Arc<[Field]>> {
+        match command {
+            Command::Fetch(fetch) if !fetch.moves => self.portals.get(&fetch.name)?.plan.fields.clone(),
+            Command::Execute(execute) => self.statements.get(&execute.name)?.plan.fields.clone(),
+            Command::Control(statement) if let ControlStatement::Show(name) = &**statement => {
+                Some(show_fields(name, self.access.settings))
+            }
+            _ => None,
+        }
+    }
+}

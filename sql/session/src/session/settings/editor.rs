@@ -1,0 +1,158 @@
+//! Changes of a running session's settings: at login, by SET, RESET and `set_config`, and after ALTER SYSTEM.
+
+use std::collections::BTreeMap;
+
+use catalog::error::{Severity, SqlError, SqlResult, SqlState};
+use gateway::config::{ClientAccess, Startup};
+use pg::settings::SetStatement;
+
+use super::{
+    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, Settings, TEXT_SEARCH, default_of_ignored,
+    identity::text_search_configuration, identity_setting, ignored_settings::switch, start_options, values::seed,
+};
+use crate::session::{SettingsEditor, functions::is_transaction_mode, transaction};
+
+impl SettingsEditor<'_> {
+    /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
+    pub(crate) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+        self.reload_system_settings();
+        for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
+            self.settings.put(name, value);
+        }
+        self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
+        let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
+        for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
+            // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
+            if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
+                self.outbox.add_notice(error.with_severity(Severity::Warning));
+                continue;
+            }
+            let source = match (default.database, default.role) {
+                (Some(_), Some(_)) => "database user",
+                (Some(_), None) => "database",
+                (None, Some(_)) => "user",
+                (None, None) => "global",
+            };
+            sources.insert(default.name.to_lowercase(), source);
+        }
+        for (name, value) in start_options::all(&startup.parameters)? {
+            self.view().check_setting_privilege(&name, self.settings.actor().user)?;
+            self.apply_setting(&name, Some(&value), false)?;
+            sources.insert(name.to_lowercase(), "client");
+        }
+        let locale = self.snapshot().database_locale(self.backend.database.id);
+        self.settings.set_locale(locale);
+        self.settings.begin(sources);
+        self.outbox.truncate_parameter_changes(0);
+        self.outbox.add_parameter_changes(self.settings.reported());
+        Ok(())
+    }
+
+    /// Applies the values of ALTER SYSTEM to the session, if they have changed since its last statement.
+    pub(crate) fn reload_system_settings(&mut self) {
+        if let Some(changes) = self.settings.reload(self.catalog.current().roles()) {
+            self.outbox.add_parameter_changes(changes);
+            // The search path may have changed.
+            self.names.schema_changes += 1;
+        }
+    }
+
+    /// Runs SET or RESET. `single` means that it is alone in its message and outside of a transaction.
+    pub(crate) fn run_set(&mut self, set: &SetStatement, single: bool) -> SqlResult<()> {
+        if !single {
+            // Open the implicit transaction, so that the change is rolled back if a later statement fails.
+            self.transaction().open(false)?;
+        }
+        if set.local && !self.can_set_local(single)? {
+            return Ok(());
+        }
+        match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
+            (Some(name), value) if is_transaction_mode(name) => {
+                let value = value
+                    .map_or_else(|| Settings::default().show(name).map(str::to_owned), |value| Ok(value.to_owned()))?;
+                let applies = self.transaction.in_block()
+                    || self.transaction.is_in_function()
+                    || transaction::in_implicit_block(self.backend);
+                self.transaction().set_transaction_mode(name, &value, applies)
+            }
+            (Some(name), value) => self.assign_setting(name, value, set.local),
+            (None, _) => {
+                self.reset_all();
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns whether SET LOCAL can take effect. Outside of a transaction block, raises a warning and returns `false`.
+    fn can_set_local(&mut self, single: bool) -> SqlResult<bool> {
+        if single {
+            let message = "SET LOCAL can only be used in transaction blocks";
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            return Ok(false);
+        }
+        self.transaction().open(false).map(|_| true)
+    }
+
+    /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
+    /// with the transaction.
+    pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+        self.view().check_setting(name, self.settings.actor().user)?;
+        let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
+        let configuration = value
+            .filter(|_| is_configuration)
+            .map(|value| text_search_configuration(&self.snapshot(), value))
+            .transpose()?;
+        self.apply_setting(name, configuration.as_deref().or(value), local)?;
+        if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
+            self.transaction.set_seed(seed(value)?)?;
+        }
+        if !local {
+            self.settings.keep_after_frames(name);
+        }
+        value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
+        Ok(())
+    }
+
+    /// Changes a setting without a check of the user's privilege.
+    pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+        let of_identity = identity_setting(name);
+        self.transaction.before_setting(self.settings);
+        let changes = match (of_identity, value) {
+            (Some(setting), _) => {
+                let identity = self.view().new_identity(setting, value)?;
+                self.settings.switch_identity(identity, self.snapshot().roles())
+            }
+            (None, Some(value)) => Vec::from_iter(self.settings.set(name, value)?),
+            (None, None) => Vec::from_iter(self.settings.reset(name)?),
+        };
+        self.outbox.add_parameter_changes(changes);
+        if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
+            self.names.schema_changes += 1;
+        }
+        if !local {
+            self.transaction.after_setting(name, self.settings);
+        }
+        Ok(())
+    }
+
+    /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
+    pub(crate) fn note_ignored_setting(&mut self, name: &str, value: &str) {
+        let Some(default) = default_of_ignored(name) else { return };
+        let is_default = value == default || switch(value).is_some_and(|on| switch(default) == Some(on));
+        if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
+            let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
+            self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+            self.transaction.note_lasting_effect();
+        }
+    }
+
+    pub(crate) fn reset_all(&mut self) {
+        self.names.schema_changes += 1;
+        self.transaction.before_setting(self.settings);
+        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
+            changed.committed.reset_all(self.settings);
+        }
+        let changes = self.settings.reset_all();
+        self.outbox.add_parameter_changes(changes);
+    }
+}

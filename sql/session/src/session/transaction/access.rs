@@ -1,0 +1,174 @@
+//! A statement's use of its transaction: opening it, taking its snapshot, and reading through it.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::{SqlError, SqlResult},
+    garbage, store, user_types,
+};
+use futures::FutureExt;
+use gateway::sequence::LockOwner;
+use kv::{CommitOptions, CommitTsFloor, Txn};
+use proto::Timestamp;
+use table::{
+    reader::Reader,
+    write::{Isolation, RowLocking, locking, recorder::ChangeRecorder},
+};
+
+use super::{OpenTransaction, State};
+use crate::session::TransactionAccess;
+
+impl TransactionAccess<'_> {
+    /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
+    pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+        self.transaction.ensure_open(explicit, self.settings, self.gateway)
+    }
+
+    /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
+    pub async fn txn(&mut self) -> SqlResult<Txn> {
+        if self.open(false)?.needs_safe_snapshot() {
+            return self.take_safe_snapshot().boxed().await;
+        }
+        let has_begun = self.open(false)?.txn.is_some();
+        let txn = self.locking_txn().await?;
+        self.transaction.update_recorder(&txn, self.catalog, self.backend);
+        let open = self.open(false)?;
+        let was_only_for_locks = std::mem::take(&mut open.is_only_for_locks);
+        Ok(match open.isolation {
+            _ if !has_begun => txn,
+            Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
+            // The transaction has only taken locks so far. Take its snapshot now, so that it sees the commits of the
+            // transactions that it waited for.
+            Isolation::RepeatableRead | Isolation::Serializable if was_only_for_locks => {
+                open.txn.insert(txn.with_late_snapshot().await?).clone()
+            }
+            Isolation::RepeatableRead | Isolation::Serializable => txn,
+        })
+    }
+
+    /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
+    /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
+    pub(crate) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
+        let open = self.open(false)?;
+        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
+            return Ok(None);
+        }
+        Ok(self.txn().await?.read_ts_taken())
+    }
+
+    /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
+    /// read.
+    pub(crate) async fn locking_txn(&mut self) -> SqlResult<Txn> {
+        let client = self.gateway.client().clone();
+        let open = self.open(false)?;
+        if let Some(txn) = &open.txn {
+            return Ok(txn.clone());
+        }
+        let txn = match open.isolation {
+            Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
+            Isolation::Serializable => client.begin_serializable().await?,
+        };
+        self.adopt_txn(&txn)?;
+        Ok(txn)
+    }
+
+    /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
+    ///
+    /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only
+    /// where that snapshot is never read: in a READ COMMITTED block, or for a write that locks every row it reads.
+    pub(crate) fn begin_without_snapshot(&mut self) -> SqlResult<()> {
+        let open = self.open(false)?;
+        if open.txn.is_none()
+            && !open.isolation.keeps_snapshot()
+            && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
+        {
+            self.adopt_txn(&txn)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
+    pub(crate) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
+        let open = self.open(false)?;
+        (open.txn, open.is_only_for_locks) = (Some(txn.clone()), true);
+        self.transaction.fence.begins(txn.start_ts().0);
+        let open = self.open(false)?;
+        let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
+        let read_only = open.read_only;
+        self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
+        self.backend.advisory.begins(txn);
+        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
+        self.open(false)
+    }
+
+    /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
+    /// also returns a separate KV transaction in which the statement writes to those tables.
+    pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
+        let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
+        self.transaction.add_old_snapshots(&mut reader);
+        if let Some(trips) = &self.transaction.round_trips {
+            reader = reader.counting(trips);
+        }
+        let open = self.open(false)?;
+        let unpublished: Arc<[u32]> = match &open.pending {
+            Some(pending) if !pending.unpublished.is_empty() => pending.unpublished.clone().into(),
+            _ => return Ok((reader, None)),
+        };
+        let filling = self.gateway.client().begin().await?;
+        filling.set_writer_id(reader.main().writer_id());
+        ChangeRecorder::share(reader.main(), &filling);
+        Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
+    }
+
+    /// Returns a table reader like [`Self::reader`], but at a new snapshot. Fails with 40001 if DDL on one of
+    /// `tables` makes it unreadable at that snapshot.
+    pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
+        let (reader, filling) = self.reader().await?;
+        let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
+        let read_ts = reader.main().read_ts().await?;
+        if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
+            return Err(SqlError::serialization("A table was changed since the transaction began."));
+        }
+        Ok((reader, filling))
+    }
+
+    /// Returns the row locking options of the running statement.
+    pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
+        let timeout = self.settings.typed.lock_timeout;
+        let isolation = self.open(false)?.isolation;
+        Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
+    }
+
+    /// Commits `filling`, the separate KV transaction in which a statement has written newly created tables. Other
+    /// sessions cannot see those tables until the session's own transaction commits.
+    pub async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
+        let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
+        let gateway = self.gateway;
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            let written =
+                pending.unpublished.iter().copied().filter(|id| filling.may_have_written(&store::rows_of(*id)));
+            for storage_id in Vec::from_iter(written) {
+                pending.fill(storage_id);
+                Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
+            }
+        }
+        let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
+        match Box::pin(filling.commit(options)).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(self.view().to_sql_error(error)),
+        }
+    }
+
+    /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
+    pub(crate) fn rebase(&mut self) {
+        let current = self.catalog.of(self.backend.database.id);
+        if let State::Open(open) = &mut self.transaction.state
+            && let Some(pending) = &mut open.pending
+            && pending.base_version != current.version
+        {
+            Arc::make_mut(pending).rebase(&current);
+            user_types::learn(&pending.catalog);
+        }
+    }
+}
