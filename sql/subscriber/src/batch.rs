@@ -150,10 +150,10 @@ impl<'a> ApplyBatch<'a> {
     /// Begins a batch for the tables in `locks`, which the session has locked.
     pub fn begin(session: &'a mut Session, locks: &[(u32, Mode)]) -> SqlResult<Self> {
         let guard = session.guard();
-        session.admit_write(LABEL, false)?;
-        let (mut reader, filling) = guard.block_on(Box::pin(session.reader()))??;
-        guard.block_on(Box::pin(session.make_readable(locks, &mut reader)))??;
-        let (constraints, settings) = (session.constraint_state(LABEL)?, session.timed_settings());
+        session.transaction().admit_write(LABEL, false)?;
+        let (mut reader, filling) = guard.block_on(Box::pin(session.transaction().reader()))??;
+        guard.block_on(Box::pin(session.transaction().make_readable(locks, &mut reader)))??;
+        let (constraints, settings) = (session.transaction().constraint_state(LABEL)?, session.view().timed_settings());
         let (events, tables, rows) = (EventQueue::new(&constraints.spill), BTreeMap::new(), HashMap::new());
         Ok(ApplyBatch {
             session,
@@ -210,7 +210,7 @@ impl<'a> ApplyBatch<'a> {
                 .for_each(|(counter, rows)| self.reader.wrote(counter, table.destination.table(), rows));
         }
         let ApplyBatch { session, guard, fill_txn: filling, events, missing_rows, .. } = self;
-        gateway::thread::block_on(Box::pin(session.commit_filling(filling)))??;
+        gateway::thread::block_on(Box::pin(session.transaction().commit_filling(filling)))??;
         guard.block_on(Box::pin(session.run_deferred(LABEL, events)))??;
         Ok(missing_rows)
     }
@@ -227,7 +227,7 @@ impl<'a> ApplyBatch<'a> {
 
     fn parse_datum(&self, mapping: &RelationMapping, input: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         match mapping.name_parser.as_ref().filter(|names| names.handles(column_type)) {
-            Some(names) => names.parse(input, column_type, &self.session.shared_session_snapshot()),
+            Some(names) => names.parse(input, column_type, &self.session.view().shared_session_snapshot()),
             None => text::parse(input, column_type, &self.settings),
         }
     }
@@ -482,7 +482,7 @@ impl<'a> ApplyBatch<'a> {
     fn flush(&mut self) -> Result<(), ApplyError> {
         self.check_pending_keys()?;
         for txn in std::iter::once(self.reader.main()).chain(&self.fill_txn) {
-            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.to_sql_error(error))?;
+            self.guard.block_on(Box::pin(make_room(txn)))?.map_err(|error| self.session.view().to_sql_error(error))?;
         }
         Ok(())
     }
