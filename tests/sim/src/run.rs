@@ -284,8 +284,6 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
     let append = |workload: Append| run_scenario(kind, world.clone(), nodes(&world), Arc::new(workload));
-    #[cfg(feature = "sql")]
-    let gateways = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
     match kind {
         Kind::Stores => run_scenario(kind, world.clone(), stores(&world), Arc::new(Register::default())),
         Kind::Register => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
@@ -317,36 +315,35 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         #[cfg(feature = "sql")]
+        _ => run_sql(kind, world, settings),
+    }
+}
+
+/// Runs one of the workloads that go through gateways.
+#[cfg(feature = "sql")]
+fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
+    let gateways = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
+    match kind {
         Kind::SqlRegister | Kind::Starved => {
             run_scenario(kind, world.clone(), gateways(&world), sql::checked::<Register>())
         }
-        #[cfg(feature = "sql")]
         Kind::SqlBank => run_scenario(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
-        #[cfg(feature = "sql")]
         Kind::Schema => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, stale_reads::rules());
             run_scenario(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
-        #[cfg(feature = "sql")]
         Kind::Migrations => run_sql_sessions::<Migrations>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::Warehouse => run_sql_sessions::<Warehouse>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::Advisory => run_sql_sessions::<AdvisoryLocks>(kind, &world, settings),
-        #[cfg(feature = "sql")]
         Kind::IndexBuild => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
             run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())
         }
-        #[cfg(feature = "sql")]
         Kind::Placement => {
             let gateways = Nodes::cluster_with(
                 world.clone(),
@@ -357,6 +354,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             );
             run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
         }
+        _ => unreachable!("{kind:?} is no workload in SQL"),
     }
 }
 

@@ -140,13 +140,9 @@ impl Binder<'_> {
             }
             ExprKind::Func(_) if let Some((name, document, key)) = jsonb_field(expr) => {
                 let form = column_type_of(expr.ty)?;
+                let arguments = vec![self.bind_scalar(document)?];
                 Some(BoundExpr {
-                    expr: function::call(
-                        name,
-                        Kernel::JsonbField(key.to_owned()),
-                        vec![self.bind_scalar(document)?],
-                        form,
-                    ),
+                    expr: function::call(name, Kernel::JsonbField(key.to_owned()), arguments, form),
                     form,
                 })
             }

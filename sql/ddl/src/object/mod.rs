@@ -77,9 +77,8 @@ pub async fn define(
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
     if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
-        return crate::index::operator_class::run(gateway, pending, &parsed, statement, session_snapshot)
-            .await
-            .map(|()| Vec::new());
+        crate::index::operator_class::run(gateway, pending, &parsed, statement, session_snapshot).await?;
+        return Ok(Vec::new());
     }
     let id = gateway.new_ids(1).await?;
     if let Some((commented, text)) = parsed.comment()
@@ -95,9 +94,8 @@ pub async fn define(
     }
     // CREATE TYPE … AS RANGE also creates a multirange type, whose name is not in the statement's text. Check that name
     // for collisions too.
-    for other in
-        defined.made.iter().filter(|created| created.kind == ObjectKind::Type).flat_map(|created| &created.others)
-    {
+    let new_type = defined.made.iter().filter(|created| created.kind == ObjectKind::Type);
+    for other in new_type.flat_map(|created| &created.others) {
         let statement_text = format!("{} {}", parsed.text(), pg::quoted(other));
         with_temp_schema(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
             .define(&parsed, id, session_snapshot)?;

@@ -222,11 +222,12 @@ impl Statement {
             return Err(not_yet("COLLATE in a column definition list"));
         }
         let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
+        let new_runtime = || Runtime::for_analysis(session_snapshot, &names);
         if let Node::MergeStmt(merge) = &*node {
-            merge_target::check(merge, &Runtime::for_analysis(session_snapshot, &names))?;
+            merge_target::check(merge, &new_runtime())?;
         }
         if has_rules(&names) {
-            check_rules(node.to_mut(), &Runtime::for_analysis(session_snapshot, &names))?;
+            check_rules(node.to_mut(), &new_runtime())?;
         }
         if base_type::has_citext(names.catalog()) {
             base_type::mark_casts(node.to_mut());
@@ -235,11 +236,7 @@ impl Statement {
             drop_void_arguments(node.to_mut(), declared);
         }
         let condition = match super::arbiter_condition::has_parameter(&node) {
-            true => super::arbiter_condition::add_index_predicates(
-                node.to_mut(),
-                &Runtime::for_analysis(session_snapshot, &names),
-                &|_| true,
-            )?,
+            true => super::arbiter_condition::add_index_predicates(node.to_mut(), &new_runtime(), &|_| true)?,
             false => None,
         };
         let mut may_imply = true;
@@ -257,19 +254,13 @@ impl Statement {
                 _ if analysed.is_err() && crate::compat::rows::anonymous_rows::select_fields(node.to_mut()) => {}
                 _ if analysed.as_ref().is_err_and(|error| error.state() == SqlState::INVALID_COLUMN_REFERENCE)
                     && std::mem::take(&mut may_imply)
-                    && super::arbiter_condition::add_implied_predicates(
-                        node.to_mut(),
-                        &Runtime::for_analysis(session_snapshot, &names),
-                        &parameters,
-                    ) => {}
+                    && super::arbiter_condition::add_implied_predicates(node.to_mut(), &new_runtime(), &parameters) => {
+                }
                 _ => {
-                    let analyse = |node: &Node| {
-                        rupg_analyze::analyze(node, &Runtime::for_analysis(session_snapshot, &names), &parameters)
-                    };
+                    let analyse = |node: &Node| rupg_analyze::analyze(node, &new_runtime(), &parameters);
                     let mut statement = analysed.map_err(|error| first_error(&node, error, analyse))?;
                     if let Some(condition) = &condition {
-                        let analysed = condition
-                            .analyse(statement.parameters(), &Runtime::for_analysis(session_snapshot, &names))?;
+                        let analysed = condition.analyse(statement.parameters(), &new_runtime())?;
                         statement.arbiter_condition = Some(Arc::new(analysed));
                     }
                     return Ok(statement);

@@ -18,6 +18,7 @@ use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visi
 
 use super::{
     View, locks,
+    replication::add_slot_rows,
     sessions::{self, LockOwners},
 };
 
@@ -60,12 +61,10 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::Stores => add_store_rows(&mut rows, pd).await?,
         View::Operators => add_operator_rows(&mut rows, pd).await?,
         View::Statements => {
-            let all = gateway::statement_statistics::fetch(client).await?;
-            all.iter().for_each(|status| super::statements::add_statement_row(&mut rows, catalog, status));
+            let statements = gateway::statement_statistics::fetch(client).await?;
+            statements.iter().for_each(|status| super::statements::add_statement_row(&mut rows, catalog, status));
         }
-        View::ReplicationSlots | View::SlotStatistics => {
-            super::replication::add_slot_rows(&mut rows, view, client, catalog).await?
-        }
+        View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
@@ -85,12 +84,12 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let owners = LockOwners::from_sessions(&sessions);
             match view {
                 View::Locks => {
-                    locks.iter().for_each(|(store, lock)| {
-                        locks::add_row_lock(&mut rows, *store, lock, catalog, tables, &owners)
-                    });
-                    sessions
-                        .iter()
-                        .for_each(|(store, session)| locks::add_safe_snapshot_wait(&mut rows, *store, session));
+                    for (store, lock) in &locks {
+                        locks::add_row_lock(&mut rows, *store, lock, catalog, tables, &owners);
+                    }
+                    for (store, session) in &sessions {
+                        locks::add_safe_snapshot_wait(&mut rows, *store, session);
+                    }
                 }
                 View::PgLocks => {
                     locks.iter().for_each(|(_, lock)| locks::add_pg_lock(&mut rows, lock, tables, &owners));

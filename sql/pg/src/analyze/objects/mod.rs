@@ -700,14 +700,7 @@ impl AnalyzerCatalog {
         }) {
             self.catalog_mut().set_view_text(oid, view.text, view.path)?;
         }
-        Ok(defined
-            .messages
-            .into_iter()
-            .map(|message| match message {
-                rupg_analyze::Message::Notice(error) => error.as_notice(),
-                rupg_analyze::Message::Warning(error) => error,
-            })
-            .collect())
+        Ok(defined.messages.into_iter().map(to_notice).collect())
     }
 
     /// Creates a function first and validates its body afterwards, so that the body may call the function itself.
@@ -745,6 +738,14 @@ impl AnalyzerCatalog {
         drop(runtime);
         *self = extended;
         Ok(notices)
+    }
+}
+
+/// Converts a message of rupg's DDL to the notice or warning that the client gets.
+fn to_notice(message: rupg_analyze::Message) -> Error {
+    match message {
+        rupg_analyze::Message::Notice(error) => error.as_notice(),
+        rupg_analyze::Message::Warning(error) => error,
     }
 }
 
