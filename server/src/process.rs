@@ -236,8 +236,8 @@ impl Server {
         self.node.serve_gateway(gateway.clone());
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
         let listener = Arc::clone(&self.sql_listener);
-        self.tasks
-            .run("subscriptions", subscriber::run(Arc::clone(&sql_node), move || listener.phase() == Phase::Serving));
+        let is_serving = Box::new(move || listener.phase() == Phase::Serving);
+        self.tasks.run("subscriptions", subscriber::run(Arc::clone(&sql_node), is_serving));
         // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
         let _ = self.sql_listener.sql_node.set(sql_node);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");

@@ -56,7 +56,7 @@ struct RunningWorker {
 
 /// Runs this node's share of the subscription workers. Ends them and returns once `is_serving` returns `false`.
 /// While the node is cut off, it runs none.
-pub fn run(node: Arc<SqlNode>, is_serving: impl Fn() -> bool + Send + 'static) -> BoxFuture<'static, ()> {
+pub fn run(node: Arc<SqlNode>, is_serving: Box<dyn Fn() -> bool + Send>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let gateway = node.gateway();
         let Ok(catalog) = gateway.leased_catalog().cloned() else { return };

@@ -23,7 +23,7 @@ use ddl::{
     replication::publication,
     table::{alter_table, materialized, rewrite::LateLock, truncate},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use pg::{
     access::AccessChange,
     ddl::{Ddl, SubscriptionStatement},
@@ -394,8 +394,14 @@ impl Session {
 
     /// Changes a subscription in the catalog, for its own worker. Asks the publisher for nothing. With `single` the
     /// change is committed, and otherwise it joins the open transaction.
-    pub async fn alter_subscription(&mut self, statement: &SubscriptionStatement, single: bool) -> SqlResult<()> {
-        self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop)
+    ///
+    /// The future is boxed, because the caller's crate would otherwise compile all of DDL once more.
+    pub fn alter_subscription<'a>(
+        &'a mut self,
+        statement: &'a SubscriptionStatement,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<()>> {
+        async move { self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop) }.boxed()
     }
 }
 
