@@ -35,7 +35,7 @@ pub struct Latches {
 #[derive(Debug)]
 struct Command {
     /// How many things the command still waits for; it may run at zero. Each key that another command is ahead on
-    /// counts as one, and so does each command that has this one in its `followers`.
+    /// counts as one, and so does each command that has this one in its `dependents`.
     blocker_count: usize,
     hashes: Vec<u64>,
     /// The later commands that must wait for this one even without a common key. This is the case if either of the two

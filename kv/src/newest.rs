@@ -19,8 +19,8 @@
 //!
 //! A row that was read under a row lock counts as such a read when the lock is released.
 //!
-//! The numbers restart when a store restarts. They are sent with an id of the store's run (`life`), and are ignored in
-//! any other run.
+//! The numbers restart when a store restarts. They are sent with an id of the store's run (`process_id`), and are
+//! ignored in any other run.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

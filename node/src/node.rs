@@ -59,7 +59,8 @@ use crate::{
 /// The pause between attempts to register a new store while PD is unavailable.
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
-/// The retry interval of `outlive`, which makes all stores reject requests that this node sent before its restart.
+/// The retry interval of `fence_previous_processes`, which makes all stores reject requests that this node sent before
+/// its restart.
 const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 
 /// The maximum number of entries in `Node::refusal_reasons`, which keeps refused Raft traffic from being logged repeatedly. The

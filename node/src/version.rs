@@ -17,7 +17,8 @@ pub struct NodeVersion {
     /// The cluster version stored in the data directory; `None` until a new directory has joined a cluster.
     persisted: Mutex<Option<ClusterVersion>>,
     persist: SyncVersion,
-    /// A copy of `synced` that needs no lock, because each written row reads it: `target`, then `active`, in 32 bits each.
+    /// A copy of `persisted` that needs no lock, because each written row reads it: `target`, then `active`, in 32 bits
+    /// each.
     current: AtomicU64,
 }
 

@@ -50,7 +50,8 @@ pub struct Gateways {
     /// The stores on whose nodes no catalog lease from an earlier PD can be in use. The SQL gateway there has a lease
     /// from this PD, and has proved that the node's processes from before its last restart are gone.
     fenced_stores: BTreeSet<StoreId>,
-    /// Whether `known` contains all stores of the cluster. If so, no catalog lease from an earlier PD is still in use.
+    /// Whether `fenced_stores` contains all stores of the cluster. If so, no catalog lease from an earlier PD is still
+    /// in use.
     knows_all: bool,
 }
 

@@ -325,7 +325,7 @@ impl Service {
     }
 
     /// Allocates `count` ids and returns the first. The sequence's new counter is persisted atomically with the writes
-    /// in `more`. The caller must hold the `writer` lock.
+    /// in `more`. The caller must hold `write_lock`.
     async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, RequestError> {
         let allocated = self.state.lock().ids.take(from, count);
         let (first, next) = allocated.ok_or_else(|| RequestError::Refused("the ids are used up".into()))?;

@@ -620,7 +620,7 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
-        // The rollback undoes only the write of "c". The earlier writes have left the buffer with `split`.
+        // The rollback undoes only the write of "c". The earlier writes have left the buffer with `take_for_spill`.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);

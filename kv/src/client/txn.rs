@@ -182,7 +182,7 @@ pub(crate) struct State {
     /// The rows whose row locks must not be lost before all writes are prewritten. See `Txn::guard_rows`.
     pub(crate) guarded_keys: BTreeSet<Bytes>,
     /// Whether to verify the row locks of all written rows whenever a large transaction sends writes to the stores
-    /// before its commit. Otherwise only the rows in `guarded` are verified.
+    /// before its commit. Otherwise only the rows in `guarded_keys` are verified.
     pub(crate) guard_spills: bool,
     /// Set once the transaction has spilled, that is, sent writes to the stores before its commit.
     pub(crate) spill_state: Option<SpillState>,

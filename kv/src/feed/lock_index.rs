@@ -169,7 +169,7 @@ pub(crate) struct LockHints {
     extents: Vec<(Timestamp, TxnLockRanges)>,
 }
 
-/// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found`.
+/// The result of scanning a part of an extent: the transaction has no locks in `range` except those in `found_runs`.
 pub(crate) struct ExtentScan {
     owner: Timestamp,
     revision: u64,

@@ -57,7 +57,7 @@ impl VersionKeyChunk {
         self.ends.push(self.keys.len() as u32);
     }
 
-    /// Returns the chunk's memory in bytes, including `order`.
+    /// Returns the chunk's memory in bytes, including `sorted_positions`.
     fn bytes(&self) -> usize {
         self.keys.len() + 2 * size_of_val(&self.ends[..])
     }
@@ -91,7 +91,7 @@ impl VersionKeyChunk {
 pub(super) struct VersionLog {
     open_chunk: VersionKeyChunk,
     full_chunks: VecDeque<Arc<VersionKeyChunk>>,
-    /// The memory of `full`, in bytes.
+    /// The memory of `full_chunks`, in bytes.
     bytes: usize,
     limit_bytes: usize,
     chunk_bytes: usize,

@@ -23,7 +23,7 @@ struct Zone {
     start: Bytes,
     /// No unlisted version that the store has written here is newer.
     max_commit_ts: Timestamp,
-    /// Whether `newest` also holds for the versions that the store has not written itself.
+    /// Whether `max_commit_ts` also holds for the versions that the store has not written itself.
     is_bounded: bool,
     /// Whether the zone was cut to the borders of one table index.
     is_one_index: bool,

@@ -51,7 +51,7 @@ struct Entry<G> {
     index_spec: Bytes,
     /// The range that the graph was built for. A split during the build may shorten it.
     planned_range: KeyRange,
-    /// The range whose writes are tracked. Once the build has ended, it ends at `reached`.
+    /// The range whose writes are tracked. Once the build has ended, it ends at `built_up_to`.
     tracked_range: KeyRange,
     /// The key below which the build has added all entries.
     built_up_to: Bytes,

@@ -98,8 +98,9 @@ fn abbreviated_key(key: &[u8], from: usize) -> u32 {
 
 /// Prefetches the cached rows of a group of keys into the CPU cache, if they lie in different segments.
 ///
-/// A lookup has three dependent CPU cache misses: in `heads`, in `rows` and in `records`. Doing each step for all keys
-/// before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE 2004).
+/// A lookup has three dependent CPU cache misses: in `abbreviated_keys`, in `rows` and in `records`. Doing each step
+/// for all keys before the next step lets the misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry,
+/// ICDE 2004).
 pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
     if std::ptr::eq(*first, *last) {
@@ -226,8 +227,8 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// Recomputes `heads`, the four bytes of each key that a search compares first. Call it after the segment's range
-    /// has changed or rows were removed.
+    /// Recomputes `abbreviated_keys`, the four bytes of each key that a search compares first. Call it after the
+    /// segment's range has changed or rows were removed.
     fn rebuild_abbreviated_keys(&mut self) {
         self.rows.shrink_to_fit();
         self.prefix_len = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();

@@ -259,8 +259,8 @@ impl RowLockTable {
         self.state.lock().locks.blocker(key, owner, mode, place, self.clock.now())
     }
 
-    /// Returns whether the owner holds the locks on `keys` now. Unlike `holds`, it does not check that they were held
-    /// without interruption.
+    /// Returns whether the owner holds the locks on `keys` now. Unlike `has_held_continuously`, it does not check that
+    /// they were held without interruption.
     pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
@@ -323,7 +323,8 @@ impl RowLockTable {
                 count = waits.len();
                 if waits.is_empty() {
                     rows.is_reporting.store(false, Ordering::SeqCst);
-                    // Check again. A new waiter may have arrived before `reporting` was cleared, and started no task.
+                    // Check again. A new waiter may have arrived before `is_reporting` was cleared, and started no
+                    // task.
                     if rows.wait_edges_to_report().is_empty() || rows.is_reporting.swap(true, Ordering::SeqCst) {
                         return;
                     }

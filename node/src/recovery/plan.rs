@@ -215,7 +215,7 @@ fn shrink_range(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(
         let Some(common) = other.range.intersect(&region.range) else { continue };
         if other.epoch.version <= region.epoch.version {
             // `other` is not newer, so it takes no keys away from this region. If `other` is being recovered too, its
-            // own call of `narrow` resolves the overlap.
+            // own call of `shrink_range` resolves the overlap.
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);

@@ -219,7 +219,7 @@ pub struct Operator {
     pub(crate) step_index: usize,
     /// When the operator started, on PD's monotonic clock.
     pub(crate) since_ms: u64,
-    /// When the current step (index `at`) began, in ms on PD's monotonic clock.
+    /// When the current step (`step_index`) began, in ms on PD's monotonic clock.
     pub(crate) step_since_ms: u64,
     /// When the current step was last sent, and the region's term then.
     pub(crate) last_sent: Option<(u64, proto::Term)>,

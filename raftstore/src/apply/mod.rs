@@ -146,10 +146,10 @@ struct ApplyBatch<'a> {
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
-    /// The values written by the first `seen` operations of `ops`, so that reads see writes that are not in the engine
-    /// yet. Each read first brings this map up to date.
+    /// The values written by the first `indexed_ops` operations of `ops`, so that reads see writes that are not in the
+    /// engine yet. Each read first brings this map up to date.
     pending: HashMap<(Cf, Bytes), Option<Bytes>>,
-    /// The key ranges that the range deletions in `ops[..seen]` cover.
+    /// The key ranges that the range deletions in `ops[..indexed_ops]` cover.
     deleted: Vec<(Cf, Bytes, Bytes)>,
     indexed_ops: usize,
     /// The ids of the replica consistency checks that the log entry being applied asks for.

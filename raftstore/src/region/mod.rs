@@ -5,7 +5,7 @@
 //!                │        │      │     │        │         │
 //!                ▼        ▼      ▼     ▼        ▼         ▼
 //!   message ► RawNode ◄ propose  read  election lease   truncate
-//!                │                                               collect()
+//!                │                                        collect_output()
 //!                ▼ ready
 //!   messages now · log changes · messages held until they are synced · committed entries · answers
 //! ```
@@ -247,7 +247,7 @@ impl Replica {
     }
 
     /// Advances the replica's timers by one tick. `may_lead` is false if the store's disk is full or hangs. Returns
-    /// whether the replica may now have messages or writes, so that the store must call `collect` on it.
+    /// whether the replica may now have messages or writes, so that the store must call `collect_output` on it.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {

@@ -94,7 +94,7 @@ impl Outbox {
     }
 
     /// Queues the log change `first`, which creates or deletes the region's Raft log. It is written before the region's
-    /// other changes in the pending batch. Call it before `Replica::collect`.
+    /// other changes in the pending batch. Call it before `Replica::collect_output`.
     pub(crate) fn reset_log(&mut self, region: RegionId, first: RegionLog) {
         self.log_resets.insert(region, first);
     }

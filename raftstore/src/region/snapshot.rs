@@ -22,7 +22,7 @@ use crate::{
     snapshot::{InstallTask, KEPT_AT_MOST, SnapshotMeta},
 };
 
-/// Collects the snapshot tasks that replicas issue during one batch of events. `room` is how many more outgoing
+/// Collects the snapshot tasks that replicas issue during one batch of events. `free_slots` is how many more outgoing
 /// snapshots the store may keep.
 #[derive(Debug)]
 pub(crate) struct SnapshotTaskBatch {

@@ -30,7 +30,7 @@ impl MaintenanceState {
     }
 
     /// Returns whether to start a sync of the state engine now. If so, it calls `applied` for the regions' applied
-    /// indexes, which `done` returns once they are durable.
+    /// indexes, which `finish_sync` returns once they are durable.
     pub(super) fn try_start_sync(
         &mut self,
         now: Instant,

@@ -38,7 +38,7 @@ pub(super) struct SlowScore {
     /// counted.
     last_write_at: Instant,
     updated_at: Instant,
-    /// The time spent in slow log writes since the score was last updated (`looked`).
+    /// The time spent in slow log writes since the score was last updated (`updated_at`).
     slow_time: Duration,
 }
 

@@ -4,9 +4,9 @@
 //!   manifests/ID.json            { "sha256": of the compact JSON of "manifest", "manifest": Manifest }
 //!   files/ID-N.zst               one Zstandard frame with one sorted run (kv/src/sorted_run.rs); backup ID wrote it
 //!   files/SHA256.zst             the same below cluster version 3, named by its checksum
-//!   log/SINCE-UNTIL.json         a Segment of the change log, framed like a Manifest
+//!   log/SINCE-UNTIL.json         a SegmentManifest of the change log, framed like a Manifest
 //!   changes/SINCE-TERM-N.zst     one Zstandard frame with length-delimited LoggedChange messages (backup.proto)
-//!   schedule.json                a Reservation, framed like a Manifest
+//!   schedule.json                a LocationReservation, framed like a Manifest
 //! ```
 //!
 //! Timestamps in names have 20 digits. With a key, each of these files is encrypted as a whole (`encryption.rs`).

@@ -182,7 +182,7 @@ impl Scheduler {
             match log.step().await {
                 Ok(()) => location_has_failed = false,
                 Err(error) if is_log_gap_error(&error) => return error,
-                // The end of the term is no failure. `serve` notices it, and drops this future.
+                // The end of the term is no failure. `serve_term` notices it, and drops this future.
                 Err(_) if !term.is_current().await.unwrap_or(true) => std::future::pending().await,
                 Err(error) => {
                     let is_of_location = !error.is::<SqlError>() && !error.is::<kv::PdError>();

@@ -339,7 +339,7 @@ impl SqlListener {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            login::identify(gateway, &self.login_throttle, &hello, wire, caller).await?;
+            login::authenticate(gateway, &self.login_throttle, &hello, wire, caller).await?;
             Ok::<_, StartupFailure>((hello, sql_node))
         });
         let identified =

@@ -1,8 +1,9 @@
 //! Authenticates a client, between its startup message and its session.
 //!
 //! ```text
-//!  user ── Gateway::proof ─┬─ Proof::None ─────────────────────────────────────▶ welcome
-//!                          └─ Proof::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
+//!  user ── Gateway::proof ─┬─ RequiredCredential::None ──────────────────────────────────────▶ welcome
+//!                          ├─ RequiredCredential::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
+//!                          └─ RequiredCredential::Md5Password ── MD5 challenge ──────────────▶ welcome, or 28P01
 //! ```
 //!
 //! The server stores a [`Verifier`], never the password, and the SCRAM exchange reveals neither. Over TLS, channel
@@ -59,7 +60,7 @@ fn scram_secret(verifier: Verifier) -> ScramSecret {
 }
 
 /// Authenticates the client. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01 on a protocol violation.
-pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
     throttle: &Mutex<Throttle>,
     hello: &Startup,

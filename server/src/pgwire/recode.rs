@@ -13,8 +13,8 @@ const HEADER_BYTES: usize = 5;
 /// The bytes that follow a column's name in RowDescription.
 const COLUMN_BYTES: usize = 18;
 
-/// Where a message's body has strings: after `before` bytes come at most `count` strings, each followed by `after`
-/// bytes.
+/// Where a message's body has strings: after `prefix_bytes` come at most `max_strings` strings, each followed by
+/// `suffix_bytes` bytes.
 struct StringLayout {
     prefix_bytes: usize,
     max_strings: usize,

@@ -28,8 +28,8 @@ const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
 const SHORT_READ_BYTES: usize = 1 << 10;
 const LONG_READ_BYTES: usize = 64 << 10;
 
-/// A SQL client's socket. It is either `registered` with tokio or in `blocking` mode. Both fields are `None` after a
-/// switch between the modes has failed.
+/// A SQL client's socket. It is either `async_stream` (registered with tokio) or `blocking_stream`. Both fields are
+/// `None` after a switch between the modes has failed.
 pub struct Socket {
     async_stream: Option<TcpStream>,
     blocking_stream: Option<std::net::TcpStream>,

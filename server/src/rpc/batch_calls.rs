@@ -60,7 +60,8 @@ pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
     streams_per_node: usize,
-    /// The gRPC streams to each node, by address. Each node has `lanes` slots, whose streams are opened on first use.
+    /// The gRPC streams to each node, by address. Each node has `streams_per_node` slots, whose streams are opened on
+    /// first use.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
 

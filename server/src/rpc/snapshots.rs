@@ -52,7 +52,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
         let refusal = answer.map_err(|status| platform::channels::reason(&status))?.into_inner().refusal;
         if refusal.is_empty() { Ok(()) } else { Err(refusal) }
     };
-    // This token tells `feed` to stop sending the snapshot's data once the gRPC call has ended.
+    // This token tells `send_chunks` to stop sending the snapshot's data once the gRPC call has ended.
     let ended = CancellationToken::new();
     let limited = async {
         let _end = ended.clone().drop_guard();
@@ -60,8 +60,8 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     };
     let (fed, answer) = futures::join!(send_chunks(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
-    // Report the transfer's outcome to the local store. If `feed` failed, it has dropped the snapshot, and that drop
-    // has already reported the failure.
+    // Report the transfer's outcome to the local store. If `send_chunks` failed, it has dropped the snapshot, and that
+    // drop has already reported the failure.
     if let Ok(snapshot) = fed {
         snapshot.finish(outcome);
     }

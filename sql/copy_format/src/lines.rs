@@ -32,13 +32,13 @@ pub struct Lines {
     /// The start of an unfinished line, collected from earlier chunks.
     partial_line: BytesMut,
     chunk: Bytes,
-    /// The last byte of `begun` is a backslash, which escapes the next byte.
+    /// The last byte of `partial_line` is a backslash, which escapes the next byte.
     escaped: bool,
     /// The quoting state; `None` unless the format is CSV.
     quotes: Option<QuoteState>,
     /// The number of line breaks inside CSV quotes in the last returned line, so that line numbers stay correct.
     quoted_line_breaks: u64,
-    /// Whether `begun` is a complete line that ended in CR, whose LF may still follow in the next chunk.
+    /// Whether `partial_line` is a complete line that ended in CR, whose LF may still follow in the next chunk.
     after_cr: bool,
     line_ending: Option<LineEnd>,
     is_input_finished: bool,

@@ -119,7 +119,7 @@ impl PendingDdl {
         self.index_ready_ts.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Merges in the per-table write counts (`fills`) of `other`, keeping the higher count. This is needed because a
+    /// Merges in the `write_batch_counts` of `other`, keeping the higher count. This is needed because a
     /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
     pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.write_batch_counts {

@@ -34,11 +34,12 @@ pub struct TriggerQueue {
     pub(crate) events: EventQueue,
     /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
     slots: Vec<QueuedTrigger>,
-    /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in `rounds`).
+    /// Maps a trigger to its index in `slots`. The key is (trigger id, relation, operation, index in
+    /// `statement_scopes`).
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     statement_scopes: Vec<StatementTriggerScope>,
-    /// For each relation and operation, the index of the entry in `rounds` whose transition tables currently collect
-    /// the written rows.
+    /// For each relation and operation, the index of the entry in `statement_scopes` whose transition tables currently
+    /// collect the written rows.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 

@@ -642,7 +642,8 @@ impl Backend {
 }
 
 impl Activity {
-    /// Adds the uncounted time of the present state to `times`. The state must then change, or `times` be counted.
+    /// Adds the uncounted time of the present state to `pending_times`. The state must then change, or `pending_times`
+    /// be counted.
     fn add_state_time(&mut self, now_us: u64) {
         let time_us = now_us.saturating_sub(self.state_changed_us.max(self.pending_times.since_us));
         match self.state {

@@ -87,7 +87,7 @@ struct Pool {
     reservation_rate: tokio::sync::Mutex<ReservationRate>,
 }
 
-/// Subtracts a request from the pool's `waiting` count when the request completes or is cancelled.
+/// Subtracts a request from the pool's `demand` count when the request completes or is cancelled.
 struct DemandGuard<'a>(&'a Pool, u64);
 
 impl Drop for DemandGuard<'_> {

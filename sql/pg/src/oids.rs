@@ -143,7 +143,7 @@ pub(crate) fn system_relation_oid(place: u32) -> u32 {
 }
 
 /// The system relations that FlareDB redefines to match PostgreSQL 15 are numbered from this value on, in the order of
-/// `relations::all`. The function `system` turns such a number into an oid.
+/// `relations::all`. The function `system_relation_oid` turns such a number into an oid.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
 /// The inverse of [`system_relation_oid`]: returns the index of the system relation that has this internal oid in analysed

@@ -376,7 +376,8 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Locks rows, and reads their newest versions into `rows`. No key may be pending, since locking may spill writes.
+    /// Locks rows, and reads their newest versions into `locked_rows`. No key may be pending, since locking may spill
+    /// writes.
     fn lock_and_read(&mut self, requests: &[RowLockRequest]) -> SqlResult<()> {
         let mut groups = BTreeMap::<Option<RowLockMode>, BTreeMap<&Bytes, &Arc<Destination>>>::new();
         for (id, key, mode) in requests {

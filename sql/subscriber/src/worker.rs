@@ -310,7 +310,7 @@ impl Worker {
     async fn alter(&mut self, action: SubscriptionAction, single: bool) -> SqlResult<()> {
         self.check_current()?;
         let statement = SubscriptionStatement { name: self.object.name.clone(), action };
-        self.session.alter_subscription(&statement, single).boxed().await
+        self.session.alter_subscription(&statement, single).await
     }
 
     /// Stores new states of tables in a transaction of their own.

@@ -60,7 +60,7 @@ impl NestingLevel {
     }
 
     /// Ends the current chains of the first `kinds` operator kinds (in the order of `OperatorKind`). Records each chain's
-    /// length in `longest` if it is the longest so far.
+    /// length in `longest_finished` if it is the longest so far.
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest_finished[at] = self.longest_finished[at].max(self.current_chain[at] + self.longest_nested[at]);
@@ -96,7 +96,7 @@ impl NestingLevel {
     }
 }
 
-/// The stack of open parentheses at the current token. `present` is the innermost level.
+/// The stack of open parentheses at the current token. `current` is the innermost level.
 #[derive(Default)]
 struct NestingStack {
     outer: Vec<NestingLevel>,

@@ -396,7 +396,7 @@ fn run_scenario<S: SystemUnderTest>(
     run_with_long_faults(kind, world, cluster, workload, Box::pin(std::future::ready(())))
 }
 
-/// Like `perform`, but runs `long_faults` after the kind's usual faults, while the workload goes on.
+/// Like `run_scenario`, but runs `long_faults` after the kind's usual faults, while the workload goes on.
 fn run_with_long_faults<S: SystemUnderTest>(
     kind: Kind,
     world: World,

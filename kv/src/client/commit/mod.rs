@@ -66,19 +66,19 @@ pub(crate) struct CommitJob {
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
     pub(crate) locks_to_verify: Vec<LockToVerify>,
-    /// Whether a 1PC or async commit must use exactly the timestamp `floor` + 1. The row locks in `proven` then need no
-    /// check after the prewrites.
+    /// Whether a 1PC or async commit must use exactly the timestamp `commit_ts_floor` + 1. The row locks in
+    /// `locks_to_verify` then need no check after the prewrites.
     ///
-    /// This is safe because the locks were still held after PD issued `floor`. Any later owner of those rows thus reads
-    /// above `floor`. It either sees this commit, or its read makes the leader refuse `floor` + 1.
+    /// This is safe because the locks were still held after PD issued the floor. Any later owner of those rows thus
+    /// reads above the floor. It either sees this commit, or its read makes the leader refuse floor + 1.
     pub(crate) only_above_floor: bool,
     /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
     /// skipped its own request to PD.
     pub(crate) leader_takes_floor: bool,
     /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: SerializableReads,
-    /// For each store, how many latest-version reads it had reported before `floor` was fetched. Such reads have no
-    /// timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
+    /// For each store, how many latest-version reads it had reported before `commit_ts_floor` was fetched. Such reads
+    /// have no timestamp. A leader uses the count to detect newer reads of the written keys, and commits after them
     /// (`newest.rs`).
     pub(crate) known_reads: Arc<StoreReadCounts>,
     /// Whether the transaction has spilled its writes to the stores. Then all its keys are already prewritten, and

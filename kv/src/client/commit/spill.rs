@@ -79,7 +79,7 @@ pub(crate) struct SpillState {
     max_locked_commit_ts: Timestamp,
     /// The batch of writes that is being sent to the stores.
     batch_in_flight: Option<Arc<SpillBatch>>,
-    /// Receives the result of the background task that sends the batch `leaving`. Dropping the receiver stops the task.
+    /// Receives the result of the background task that sends `batch_in_flight`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Downgrade {
     pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row lock to verify at commit: it must have been held without interruption. `place` is the region and Raft term in
+/// A row lock to verify at commit: it must have been held without interruption. `scope` is the region and Raft term in
 /// which the lock was granted, or `None` if it was never granted.
 #[derive(Clone, Debug)]
 pub(crate) struct LockToVerify {
@@ -147,15 +147,15 @@ impl HeldRowLocks {
         self.requested_count
     }
 
-    /// Removes the row locks that were requested since `place`, an earlier result of `count`. Returns their keys
-    /// grouped by store, where the caller must release them.
+    /// Removes the row locks that were requested since `place`, an earlier result of `request_count`. Returns their
+    /// keys grouped by store, where the caller must release them.
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_keys(&keys)
     }
 
-    /// Undoes the lock upgrades made since `place`, an earlier result of `count`, for a rollback to a savepoint.
-    /// Returns the downgrade request, which the caller must send to the stores.
+    /// Undoes the lock upgrades made since `place`, an earlier result of `request_count`, for a rollback to a
+    /// savepoint. Returns the downgrade request, which the caller must send to the stores.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -182,8 +182,8 @@ impl HeldRowLocks {
         self.downgrades
     }
 
-    /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `count`. Returns the
-    /// removed keys, grouped by store.
+    /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `request_count`.
+    /// Returns the removed keys, grouped by store.
     pub(crate) fn take_keys_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.request_index >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();

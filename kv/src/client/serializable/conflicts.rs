@@ -253,8 +253,8 @@ impl ConflictTracker {
         is_first
     }
 
-    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `stamp` will give them one.
-    /// Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
+    /// Sets aside the latest-version reads recorded so far. They have no timestamp, and `timestamp_staged_reads` will
+    /// give them one. Call this before requesting that timestamp from PD. Returns `false` if there are no such reads.
     pub(in crate::client) fn stage_untimestamped_reads(&self) -> bool {
         let mut state = self.state.lock();
         let [mut awaiting, later] = state.untimestamped_reads.take().unwrap_or_default();

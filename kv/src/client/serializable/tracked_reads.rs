@@ -126,7 +126,7 @@ impl TrackedReads {
 
 impl Drop for TrackedReads {
     fn drop(&mut self) {
-        // If the conflict tracker still holds a reference, `end` was not called. Assume that the transaction has
+        // If the conflict tracker still holds a reference, `unregister` was not called. Assume that the transaction has
         // committed.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();

@@ -43,7 +43,7 @@ pub(crate) struct ValidationParams {
 
 impl Client {
     /// Fails with [`Error::ReadConflict`] if another transaction has changed `spans` (sorted, disjoint) after the
-    /// snapshot, up to `at`.
+    /// snapshot, up to `commit_ts`.
     pub(crate) async fn validate_reads(
         &self,
         spans: &[KeyRange],

@@ -123,7 +123,7 @@ fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
 impl RequestContext<'_> {
-    /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`announce_read`) and
+    /// Looks up `keys` at `ts` in the row cache. The caller must first wait for in-flight writes (`prepare_read`) and
     /// check the leader lease, or the values may be stale.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
         let ts = if self.inner.planted_bug.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };

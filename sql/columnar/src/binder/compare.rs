@@ -110,8 +110,8 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
     })
 }
 
-/// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `pair` it accepts enums: they are stored as
-/// label texts, which can be tested for equality but do not sort in enum order.
+/// Converts the two operands of `=` or `<>` for comparison in Arrow. Unlike `comparison_operands` it accepts enums:
+/// they are stored as label texts, which can be tested for equality but do not sort in enum order.
 pub(super) fn equality_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {
         Some((left.expr.clone(), right.expr.clone()))

@@ -115,7 +115,8 @@ struct QueryScope {
     relations: Vec<Vec<BoundExpr>>,
     /// Expressions that plan nodes below have already computed: group keys, aggregates, window functions.
     computed_exprs: Vec<(Expr, BoundExpr)>,
-    /// Whether GROUP BY has been applied. Expressions can then read only the group keys and aggregates in `done`.
+    /// Whether GROUP BY has been applied. Expressions can then read only the group keys and aggregates in
+    /// `computed_exprs`.
     grouped: bool,
     /// Whether this query is a subquery in FROM.
     in_from: bool,

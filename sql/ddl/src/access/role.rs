@@ -189,7 +189,8 @@ fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> S
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
-    // Call `put_roles` directly. `put` may generate a random secret, which would make simulations nondeterministic.
+    // Call `put_roles` directly. `store_roles` may generate a random secret, which would make simulations
+    // nondeterministic.
     if roles.placement != pending.catalog.roles().placement {
         pending.put_roles(roles);
     }

@@ -226,7 +226,7 @@ fn are_types_alike(from: PgType, to: PgType) -> bool {
     from == to || (from.is_integer() && (to.is_integer() || to == PgType::Numeric)) || (texts(from) && texts(to))
 }
 
-/// Returns whether a foreign key of `child` converts between types that are not [alike](is_alike).
+/// Returns whether a foreign key of `child` converts between types that are not [alike](are_types_alike).
 pub(crate) fn needs_type_conversion(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,

@@ -199,7 +199,8 @@ fn split_volatile_filter(mut node: Node) -> (Node, Vec<Scalar>) {
     (node, conditions)
 }
 
-/// A node that runs forward only, and the rows that it has returned: first those discarded, then `older` and `newer`.
+/// A node that runs forward only, and the rows that it has returned: first those discarded, then `older_rows` and
+/// `newer_rows`.
 pub(crate) struct MaterializedNode {
     node: Node,
     /// The node's operator; `None` until it starts.

@@ -16,7 +16,7 @@ pub(super) struct SystemScanState {
     column_positions: Vec<Option<usize>>,
     /// The indexes of the rows that match the lookup key; `None` to scan all rows.
     matching_rows: Option<Vec<usize>>,
-    /// The indexes that remain to be scanned: into `found` if that is set, else into the table's rows.
+    /// The indexes that remain to be scanned: into `matching_rows` if that is set, else into the table's rows.
     remaining_rows: Range<usize>,
 }
 

@@ -85,7 +85,7 @@ struct State {
     /// The helper transaction in which the session waits for and holds advisory locks. It holds one row lock per
     /// advisory lock, and other sessions wait in that row lock's queue.
     helper_txn: Option<Txn>,
-    /// The number of advisory lock requests in progress. They wait in the helper transaction `owner`.
+    /// The number of advisory lock requests in progress. They wait in `helper_txn`.
     pending_requests: usize,
     /// The background task that is releasing advisory locks, if any. Later lock and unlock calls wait for it.
     release_task: Option<Shared<BoxFuture<'static, ()>>>,

@@ -11,10 +11,10 @@ use crate::{compat::version::pg15, eval::decimal::Decimal};
 pub(super) struct ExactSum {
     count: i64,
     small_sum: Decimal,
-    /// The number of inputs whose scale (number of decimal places) equals that of the sum `small`. When a moving window
+    /// The number of inputs whose scale (number of decimal places) equals that of `small_sum`. When a moving window
     /// frame has removed all of these, the sum must be recomputed to find its new scale.
     at_scale: i64,
-    /// The sum of the inputs that did not fit into `small`, NaN and infinities included.
+    /// The sum of the inputs that did not fit into `small_sum`, NaN and infinities included.
     overflow_sum: Option<Numeric>,
 }
 

@@ -160,7 +160,7 @@ impl AnalyzerCatalog {
     }
 
     /// Applies the DDL `text`, which adds a key or a default to a table. Where possible it changes the catalog in
-    /// place: the general method `make` copies the catalog, so loading n tables would take O(n²) time.
+    /// place: the general method `run_ddl_text` copies the catalog, so loading n tables would take O(n²) time.
     fn apply_table_ddl(&mut self, text: &str) -> Result<()> {
         // Skip the fast path if the text refers to objects by id (`pg_object_<id>`). The fast path resolves names in
         // `base_snapshot`, which may lack a table that the text refers to.

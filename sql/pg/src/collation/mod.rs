@@ -46,7 +46,7 @@ pub const POSIX: u32 = 951;
 
 /// The made-up `pg_proc.oid` of the function that computes [`Collator::key`]. PostgreSQL has no function with this oid.
 pub(crate) const KEY_FUNCTION: u32 = 9940;
-/// The made-up `pg_proc.oid` of the function that computes [`Collator::prefixed`].
+/// The made-up `pg_proc.oid` of the function that computes [`Collator::add_key_prefixes`].
 pub(crate) const PREFIX_FUNCTION: u32 = KEY_FUNCTION + 1;
 /// A sort or group item with a collator has this number plus the collator's id in place of its sort function. It is
 /// above all oids.

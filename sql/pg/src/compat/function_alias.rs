@@ -37,7 +37,8 @@ pub(crate) fn rewrite_alias_reference(
 }
 
 /// Fails with 0A000 if an analysed query uses a scalar function's alias as a value, as in `SELECT x FROM f() x`. The
-/// function `correct` rewrites such uses before analysis, but misses those where it cannot tell the result type.
+/// function `rewrite_alias_reference` rewrites such uses before analysis, but misses those where it cannot tell the
+/// result type.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| is_scalar(relation)) {
         let mut whole_row = |expr: &Expr, levels_up| {

@@ -152,7 +152,8 @@ impl<'a> DeparsePreparer<'a> {
                         let operator =
                             self.add_placeholder(format!("{name} {}{LIST}", if *any { "ANY" } else { "ALL" }));
                         // The array in `ANY (…)` or `ALL (…)` needs parentheses, but the deparser would not print them.
-                        // So wrap the array in `COALESCE(…)`; `tidied` later removes the word COALESCE from the text.
+                        // So wrap the array in `COALESCE(…)`; `strip_coalesce_markers` later removes the word COALESCE
+                        // from the text.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
                         args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
                         expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });

@@ -178,7 +178,7 @@ fn is_cheap(expr: &Expr) -> bool {
 ///
 /// User-defined functions count as `Volatile`, so that a cached result never replaces a call to one.
 fn volatility(expr: &Expr, depth: usize) -> Volatility {
-    /// The maximum depth to examine. The compiler calls `variability` at each level of an expression, so without a
+    /// The maximum depth to examine. The compiler calls `volatility` at each level of an expression, so without a
     /// limit the total cost would be quadratic.
     const MAX_DEPTH: usize = 8;
     let own_level = match &expr.kind {

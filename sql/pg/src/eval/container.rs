@@ -12,7 +12,7 @@ use rupg_types::{Value, oid};
 use super::key_encoding::KeyEncoding;
 
 /// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
-/// library compares those incorrectly, so the arguments must first be converted with `substitute`.
+/// library compares those incorrectly, so the arguments must first be converted with `replace_with_sort_keys`.
 pub(super) fn needs_sort_keys(function: &ProcRow, types: &[u32]) -> bool {
     let compares = match function.src.split_once('_') {
         Some(("record" | "array", operation)) => {

@@ -187,7 +187,7 @@ struct TrigramWindow<'a> {
     /// The position of the window's first trigram. `None` while the window is still empty.
     start: Option<usize>,
     /// For each distinct trigram, the position of its last occurrence in the sliding window, or `None` if it is not in
-    /// the window. Indexed by the trigram's number from `same`.
+    /// the window. Indexed by the trigram's number from `trigram_ids`.
     last_positions: Vec<Option<usize>>,
     /// Maps each position in the text to a number that identifies the trigram there, namely the position of that
     /// trigram's first occurrence.

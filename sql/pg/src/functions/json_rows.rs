@@ -127,8 +127,8 @@ struct ArrayReader<'a> {
     type_mod: i32,
     /// The number of dimensions, known once the first non-array element has been seen.
     dimension_count: Option<usize>,
-    /// The length of each array dimension, once known. The next field, `read`, counts the elements read so far in each
-    /// dimension.
+    /// The length of each array dimension, once known. The next field, `element_counts`, counts the elements read so
+    /// far in each dimension.
     lengths: Vec<Option<i32>>,
     element_counts: Vec<i32>,
     values: Vec<Option<Value>>,

@@ -107,8 +107,8 @@ pub(crate) fn expand_pattern_arguments(function: u32, arguments: &[Value], is_ic
                 changed.iter_mut().skip(first).find(|value| matches!(value, Value::Text(_)))
             {
                 flags += text;
-                // The flag `q` means that the pattern is a literal string. Remove it, because the function `extended`
-                // below turns that string into an escaped regular expression.
+                // The flag `q` means that the pattern is a literal string. Remove it, because the function
+                // `expand_pattern` below turns that string into an escaped regular expression.
                 text.retain(|flag| flag != 'q');
             }
         }

@@ -59,7 +59,8 @@ fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Formats an element as JSON. As in `yaml` and `xml`, `newline` is a line break plus the element's indentation.
+/// Formats an element as JSON. As in `format_yaml` and `format_xml`, `newline` is a line break plus the element's
+/// indentation.
 fn format_json(element: &Element, newline: &str) -> String {
     let inner = format!("{newline}  ");
     match element {

@@ -29,7 +29,7 @@ const MAX_POINTS: usize = 1000;
 pub struct KeyValue {
     scalar: Scalar,
     /// The column's type.
-    to: PgType,
+    column_type: PgType,
     comparison: Comparison,
     /// The cast of the value to the key column's type; needed only between integer types of different widths.
     cast: Option<Box<Function>>,
@@ -41,11 +41,11 @@ impl KeyValue {
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<FittedValue> {
         Ok(match (self.scalar.eval(env)?, &self.cast) {
             (Datum::Null, _) => FittedValue::Nothing,
-            (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.to)) {
+            (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.column_type)) {
                 Err(_) if self.comparison == Comparison::Equal => FittedValue::Nothing,
                 narrow => FittedValue::Value(Datum::Numeric(narrow?)),
             },
-            (Datum::Text(text), _) if self.to == PgType::Bpchar => {
+            (Datum::Text(text), _) if self.column_type == PgType::Bpchar => {
                 FittedValue::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
             }
             (datum, None) => FittedValue::Value(datum),
@@ -121,9 +121,9 @@ pub fn select(
 ) -> Result<Selection, CompileError> {
     let mut conjuncts = Vec::new();
     if let Some(selection) = selection {
-        split(selection, &mut conjuncts);
+        collect_conjuncts(selection, &mut conjuncts);
     }
-    let primary = by_primary(compiler, table, &conjuncts);
+    let primary = primary_key_selection(compiler, table, &conjuncts);
     let narrow = match &primary {
         Ok(Selection { access: Access::Points(_), .. }) => true,
         Ok(Selection { access: Access::Range { prefix, low, high }, .. }) => {
@@ -134,14 +134,14 @@ pub fn select(
     if narrow || matches!(primary, Err(CompileError::Error(_))) || conjuncts.is_empty() {
         return primary;
     }
-    match by_index(compiler, table, &conjuncts) {
+    match index_selection(compiler, table, &conjuncts) {
         Ok(Some(found)) => Ok(found),
         Ok(None) | Err(CompileError::Unknown) => primary,
         Err(error) => Err(error),
     }
 }
 
-fn by_primary(
+fn primary_key_selection(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
@@ -150,10 +150,10 @@ fn by_primary(
     let mut filters: Vec<Scalar> = Vec::new();
     for conjunct in conjuncts {
         if !record_bounds(compiler, table, &table.key, conjunct, &mut bounds)? {
-            filters.push(condition(compiler, conjunct)?);
+            filters.push(compile_filter(compiler, conjunct)?);
         }
     }
-    let access = access(bounds)?;
+    let access = primary_key_access(bounds)?;
     if spans_shards(&access, table.hash_shards) {
         return Err(CompileError::Unknown);
     }
@@ -167,7 +167,7 @@ fn spans_shards(access: &Access, hash_shards: u8) -> bool {
     hash_shards > 0 && matches!(access, Access::Range { prefix, .. } if prefix.is_empty())
 }
 
-fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, CompileError> {
+fn compile_filter(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, CompileError> {
     let filter = compiler.expr(conjunct)?;
     if filter.column_type.pg_type != PgType::Bool {
         return Err(CompileError::Unknown);
@@ -177,7 +177,7 @@ fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Com
 
 /// Chooses the secondary index that best fits the WHERE conditions, if any does. The returned filter still contains all
 /// conditions, including those that the index serves.
-fn by_index(
+fn index_selection(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
@@ -189,7 +189,7 @@ fn by_index(
         let mut filters = Vec::with_capacity(conjuncts.len());
         for conjunct in conjuncts {
             record_bounds(compiler, table, &key, conjunct, &mut bounds)?;
-            filters.push(condition(compiler, conjunct)?);
+            filters.push(compile_filter(compiler, conjunct)?);
         }
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
         if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank) {
@@ -222,12 +222,12 @@ fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize
     Some(((false, fixed, sides), Access::Range { prefix, low: next.low, high: next.high }))
 }
 
-fn split<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
+fn collect_conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
     match expr {
-        Expr::Nested(inner) => split(inner, out),
+        Expr::Nested(inner) => collect_conjuncts(inner, out),
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
-            split(left, out);
-            split(right, out);
+            collect_conjuncts(left, out);
+            collect_conjuncts(right, out);
         }
         other => out.push(other),
     }
@@ -337,10 +337,10 @@ fn column_comparison(
         }
         _ => return Ok(None),
     };
-    Ok(Some((at, KeyValue { scalar: operands[constant].clone(), to, comparison, cast })))
+    Ok(Some((at, KeyValue { scalar: operands[constant].clone(), column_type: to, comparison, cast })))
 }
 
-fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
+fn primary_key_access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
     let width = bounds.len();
     let equal = bounds.iter().take_while(|column| column.equal.is_some()).count();
     if equal == width {

@@ -39,7 +39,7 @@ fn equality_values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum
     Ok(Some(values))
 }
 
-fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
+fn index_point_keys(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     for point in points {
         if let Some(values) = equality_values(point, env)? {
@@ -72,7 +72,7 @@ pub(super) fn key_range(
 /// Evaluates a point lookup or range scan with the statement's parameters, and returns the index keys to read.
 pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans> {
     Ok(match access {
-        Access::Points(of) => Spans::Points(points(of, form, env)?),
+        Access::Points(of) => Spans::Points(index_point_keys(of, form, env)?),
         Access::Range { prefix, low, high } => {
             Spans::Ranges(key_range(prefix, low.as_ref(), high.as_ref(), form, env)?.into_iter().collect())
         }
@@ -81,7 +81,7 @@ pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans>
 
 /// Looks up these values in a unique index, and returns the keys of the rows found.
 pub async fn rows_at(of: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
-    let keys = points(of, index.form(), env)?;
+    let keys = index_point_keys(of, index.form(), env)?;
     let found = match keys.as_slice() {
         [] => Vec::new(),
         [one] => vec![txn.get(one).await?],
@@ -96,17 +96,17 @@ pub struct IndexRead {
     plan: Arc<KeyPlan>,
     txn: Txn,
     /// The source of index entries: pending point lookups, or a range scan.
-    entries: Entries,
+    entries: EntrySource,
     /// Keys of rows that have not been fetched.
-    keys: VecDeque<Bytes>,
+    row_keys: VecDeque<Bytes>,
     /// The remaining LIMIT; `None` if there is none.
-    left: Option<usize>,
+    remaining_limit: Option<usize>,
     params: Vec<Datum>,
     now_us: i64,
     settings: FormatSettings,
 }
 
-enum Entries {
+enum EntrySource {
     Points(Vec<Bytes>),
     Range(Box<Scan>),
     End,
@@ -115,26 +115,26 @@ enum Entries {
 impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
     pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
-        let (read, index) = parts(plan)?;
+        let (read, index) = read_plan_and_index(plan)?;
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
         let txn = work.reader.txn(read.target.table.storage_id).as_statement();
         let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
-            _ if limit == Some(0) => Entries::End,
-            Spans::Points(points) => Entries::Points(points),
+            _ if limit == Some(0) => EntrySource::End,
+            Spans::Points(points) => EntrySource::Points(points),
             Spans::Ranges(ranges) => match ranges.into_iter().next() {
                 Some(range) => {
                     let options = ScanOptions { range, reverse: read.reverse, ..ScanOptions::default() };
-                    Entries::Range(Box::new(txn.scan(options)))
+                    EntrySource::Range(Box::new(txn.scan(options)))
                 }
-                None => Entries::End,
+                None => EntrySource::End,
             },
         };
         Ok(IndexRead {
             plan: Arc::clone(plan),
             txn,
             entries,
-            keys: VecDeque::new(),
-            left: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
+            row_keys: VecDeque::new(),
+            remaining_limit: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
             params: work.params.to_vec(),
             now_us: work.now_us,
             settings: work.settings.clone(),
@@ -143,20 +143,20 @@ impl IndexRead {
 
     /// Fetches the next batch of rows through the index; `None` at the end.
     pub async fn next(&mut self) -> SqlResult<Option<Rows>> {
-        if self.left == Some(0) || (self.keys.is_empty() && !self.more_keys().await?) {
+        if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_keys().await?) {
             return Ok(None);
         }
-        let count = self.left.map_or(ROWS_AT_ONCE, |left| left.saturating_add(SPARE_ROWS).min(ROWS_AT_ONCE));
-        let keys: Vec<Bytes> = self.keys.drain(..count.min(self.keys.len())).collect();
+        let count = self.remaining_limit.map_or(ROWS_AT_ONCE, |left| left.saturating_add(SPARE_ROWS).min(ROWS_AT_ONCE));
+        let keys: Vec<Bytes> = self.row_keys.drain(..count.min(self.row_keys.len())).collect();
         let found = match keys.as_slice() {
             [one] => vec![self.txn.get(one).await?],
             many => self.txn.get_many(many).await?,
         };
-        let (read, _) = parts(&self.plan)?;
+        let (read, _) = read_plan_and_index(&self.plan)?;
         let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
         let mut rows = Rows::default();
         for (key, value) in keys.iter().zip(found) {
-            if self.left.is_some_and(|left| rows.count == left) {
+            if self.remaining_limit.is_some_and(|left| rows.count == left) {
                 break;
             }
             match value {
@@ -167,35 +167,35 @@ impl IndexRead {
                 None => return Err(SqlError::new(SqlState::DATA_CORRUPTED, "an index has an entry without a row")),
             }
         }
-        self.left = self.left.map(|left| left - rows.count);
+        self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
         Ok(Some(rows))
     }
 
-    /// Reads more index entries into `keys`. Returns `false` if there are no more.
-    async fn more_keys(&mut self) -> SqlResult<bool> {
+    /// Reads more index entries into `row_keys`. Returns `false` if there are no more.
+    async fn read_more_keys(&mut self) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
-        let (_, index) = parts(&plan)?;
-        while self.keys.is_empty() {
+        let (_, index) = read_plan_and_index(&plan)?;
+        while self.row_keys.is_empty() {
             match &mut self.entries {
-                Entries::End => return Ok(false),
-                Entries::Points(points) => {
+                EntrySource::End => return Ok(false),
+                EntrySource::Points(points) => {
                     let points = std::mem::take(points);
-                    self.entries = Entries::End;
+                    self.entries = EntrySource::End;
                     let found = match points.as_slice() {
                         [one] => vec![self.txn.get(one).await?],
                         many => self.txn.get_many(many).await?,
                     };
                     for (key, value) in points.iter().zip(found) {
                         if let Some(value) = value {
-                            self.keys.push_back(index.row_key(key, &value)?);
+                            self.row_keys.push_back(index.row_key(key, &value)?);
                         }
                     }
                 }
-                Entries::Range(scan) => match scan.next_page().await? {
-                    None => self.entries = Entries::End,
+                EntrySource::Range(scan) => match scan.next_page().await? {
+                    None => self.entries = EntrySource::End,
                     Some(page) => {
                         for (key, value) in &page.rows {
-                            self.keys.push_back(index.row_key(key, value)?);
+                            self.row_keys.push_back(index.row_key(key, value)?);
                         }
                     }
                 },
@@ -205,7 +205,7 @@ impl IndexRead {
     }
 }
 
-fn parts(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {
+fn read_plan_and_index(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {
     match (plan, plan.index()) {
         (KeyPlan::Read(read), Some(index)) => Ok((read, index)),
         _ => Err(SqlError::internal("a plan without an index was run by one")),

@@ -67,7 +67,7 @@ impl Printer {
     }
 
     /// Prints a name of at most `max_parts` parts.
-    fn path(&mut self, name: &ObjectName, max_parts: usize) -> Option<()> {
+    fn qualified_name(&mut self, name: &ObjectName, max_parts: usize) -> Option<()> {
         let parts = Some(&name.0).filter(|parts| parts.len() <= max_parts)?;
         self.list(parts, ".", |printer, part| printer.name(part.as_ident()?))
     }
@@ -80,8 +80,8 @@ impl Printer {
                 self.put("UPDATE ").table(&update.table)?;
                 self.put(" SET ").list(&update.assignments, ", ", |printer, assignment| {
                     let AssignmentTarget::ColumnName(name) = &assignment.target else { return None };
-                    printer.path(name, 1)?;
-                    printer.put(" = ").assigned(&assignment.value)
+                    printer.qualified_name(name, 1)?;
+                    printer.put(" = ").assigned_value(&assignment.value)
                 })?;
                 (&update.selection, &update.returning)
             }
@@ -98,10 +98,10 @@ impl Printer {
 
     fn insert(&mut self, insert: &Insert) -> Option<()> {
         let TableObject::TableName(name) = &insert.table else { return None };
-        self.put("INSERT INTO ").path(name, 2)?;
+        self.put("INSERT INTO ").qualified_name(name, 2)?;
         self.clause(" AS ", insert.table_alias.as_ref().map(|alias| &alias.alias), Self::name)?;
         if !insert.columns.is_empty() {
-            self.put(" (").list(&insert.columns, ", ", |printer, column| printer.path(column, 1))?;
+            self.put(" (").list(&insert.columns, ", ", |printer, column| printer.qualified_name(column, 1))?;
             self.put(")");
         }
         let Some(source) = &insert.source else {
@@ -109,7 +109,8 @@ impl Printer {
             return Some(());
         };
         let SetExpr::Values(values) = &*source.body else { return None };
-        self.put(" VALUES (").list(&values.rows, "), (", |printer, row| printer.list(row, ", ", Self::assigned))?;
+        self.put(" VALUES (")
+            .list(&values.rows, "), (", |printer, row| printer.list(row, ", ", Self::assigned_value))?;
         self.put(")");
         Some(())
     }
@@ -125,12 +126,12 @@ impl Printer {
         if let Some(LimitClause::LimitOffset { limit, .. }) = &query.limit_clause {
             self.clause(" LIMIT ", limit.as_ref(), Self::expr)?;
         }
-        self.clause(" FOR ", query.locks.first(), Self::lock)
+        self.clause(" FOR ", query.locks.first(), Self::locking_clause)
     }
 
     fn table(&mut self, from: &TableWithJoins) -> Option<()> {
         let TableFactor::Table { name, alias, .. } = &from.relation else { return None };
-        self.path(name, 2)?;
+        self.qualified_name(name, 2)?;
         self.clause(" AS ", alias.as_ref().map(|alias| &alias.name), Self::name)
     }
 
@@ -144,7 +145,7 @@ impl Printer {
                 }
                 SelectItem::Wildcard(_) => _ = printer.put("*"),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                    printer.path(name, 1)?;
+                    printer.qualified_name(name, 1)?;
                     printer.put(".*");
                 }
                 _ => return None,
@@ -164,7 +165,7 @@ impl Printer {
         Some(())
     }
 
-    fn lock(&mut self, clause: &LockClause) -> Option<()> {
+    fn locking_clause(&mut self, clause: &LockClause) -> Option<()> {
         let clause = row_lock::decoded(clause)?;
         self.put(match clause.mode {
             RowLockMode::KeyShare => "KEY SHARE",
@@ -183,7 +184,7 @@ impl Printer {
     }
 
     /// Prints the new value of a column, which may be DEFAULT.
-    fn assigned(&mut self, expr: &Expr) -> Option<()> {
+    fn assigned_value(&mut self, expr: &Expr) -> Option<()> {
         if !is_default(expr) {
             return self.expr(expr);
         }
@@ -268,7 +269,7 @@ impl Printer {
             self.put(&function.name.to_string());
             return Some(());
         };
-        self.path(&function.name, 1)?;
+        self.qualified_name(&function.name, 1)?;
         self.put("(").list(&list.args, ", ", |printer, argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => printer.expr(expr),
             _ => None,

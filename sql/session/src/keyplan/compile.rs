@@ -49,10 +49,10 @@ pub fn compile(
         _ if catalog.of_kind(pg::ObjectKind::Cast).any(|cast| cast.others == [pg::REPLACES_CONVERSION]) => {
             Err(CompileError::Unknown)
         }
-        Statement::Query(query) => read(query, catalog, params),
-        Statement::Insert(insert) => insert_values(insert, catalog, params),
-        Statement::Update(update) => update_rows(update, catalog, params),
-        Statement::Delete(delete) => delete_rows(delete, catalog, params),
+        Statement::Query(query) => compile_select(query, catalog, params),
+        Statement::Insert(insert) => compile_insert(insert, catalog, params),
+        Statement::Update(update) => compile_update(update, catalog, params),
+        Statement::Delete(delete) => compile_delete(delete, catalog, params),
         _ => Err(CompileError::Unknown),
     };
     let is_declined =
@@ -91,34 +91,36 @@ fn resolve_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> 
 }
 
 /// For a query on one plain table without grouping, returns its SELECT, the table and the table's alias.
-pub(super) fn one_table<'q>(
+pub(super) fn single_table_select<'q>(
     query: &'q Query,
     catalog: &CatalogSnapshot,
 ) -> Result<(&'q Select, Table, Option<String>)> {
     let SetExpr::Select(select) = &*query.body else { return Err(CompileError::Unknown) };
     let bare =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    let ([from], true) = (select.from.as_slice(), bare && is_plain(select)) else { return Err(CompileError::Unknown) };
+    let ([from], true) = (select.from.as_slice(), bare && is_plain_select(select)) else {
+        return Err(CompileError::Unknown);
+    };
     plain_table(from, catalog).map(|(table, alias)| (&**select, table, alias))
 }
 
-fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
-    let (select, table, alias) = one_table(query, catalog)?;
+fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
+    let (select, table, alias) = single_table_select(query, catalog)?;
     if select.distinct.is_some() {
         return Err(CompileError::Unknown);
     }
-    let lock = lock(query, alias.as_deref().unwrap_or(&table.name))?;
+    let lock = locking_clause(query, alias.as_deref().unwrap_or(&table.name))?;
     let mut compiler = Compiler::over(&table, alias, params);
     let projection = Projection::compile(&mut compiler, &table, &select.projection)?;
     let selection = access::select(&mut compiler, &table, select.selection.as_ref())?;
-    let limit = limit(&mut compiler, query)?;
-    let order = order(&mut compiler, query, select, &table, &selection)?;
+    let limit = compile_limit(&mut compiler, query)?;
+    let order = scan_order(&mut compiler, query, select, &table, &selection)?;
     let short = match &selection.access {
         Access::Points(points) if lock.is_some() => {
-            can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == Order::Any)
+            can_lock(&selection) && limit.is_none() && (points.len() == 1 || order == ScanOrder::Any)
         }
         Access::Range { .. } if lock.is_some() => false,
-        Access::Points(points) => points.len() == 1 || (order == Order::Any && limit.is_none()),
+        Access::Points(points) => points.len() == 1 || (order == ScanOrder::Any && limit.is_none()),
         Access::Range { prefix, low, high } => {
             limit.is_some() || !prefix.is_empty() || (low.is_some() && high.is_some())
         }
@@ -134,7 +136,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     projection.mark_columns(&mut needed_columns);
     selection.filter.iter().for_each(|filter| mark(filter, &mut needed_columns));
     let params = compiler.params.finish()?;
-    let reverse = order == Order::Descending;
+    let reverse = order == ScanOrder::Descending;
     let plan = ReadPlan { target: Target::new(table), selection, projection, needed_columns, reverse, limit, lock };
     Ok(CompiledPlan { plan: KeyPlan::Read(plan), params })
 }
@@ -148,13 +150,13 @@ fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     let mut is_tested = vec![false; table.columns.len()];
     mark(filter, &mut is_tested);
     let bounded = prefix.len() + usize::from(low.is_some() || high.is_some());
-    ordered_by(table, selection).iter().take(bounded).for_each(|column| is_tested[column.at] = false);
+    ordering_columns(table, selection).iter().take(bounded).for_each(|column| is_tested[column.at] = false);
     let mut indexed = table.public_indexes().flat_map(|index| index.positions()).chain(table.key.iter().copied());
     indexed.any(|at| is_tested[at]) || (!table.expression_indexes.is_empty() && is_tested.contains(&true))
 }
 
 /// Returns the query's locking clause, which must apply to its only table `name`.
-fn lock(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
+fn locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     let [clause] = query.locks.as_slice() else {
         return if query.locks.is_empty() { Ok(None) } else { Err(CompileError::Unknown) };
     };
@@ -165,7 +167,7 @@ fn lock(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     }
 }
 
-fn is_plain(select: &Select) -> bool {
+fn is_plain_select(select: &Select) -> bool {
     let no_groups = matches!(&select.group_by, GroupByExpr::Expressions(groups, modifiers) if groups.is_empty() && modifiers.is_empty());
     no_groups
         && select.top.is_none()
@@ -183,7 +185,7 @@ fn is_plain(select: &Select) -> bool {
         && !select.projection.is_empty()
 }
 
-fn limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Scalar>> {
+fn compile_limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Scalar>> {
     let Some(clause) = &query.limit_clause else { return Ok(None) };
     let LimitClause::LimitOffset { limit: Some(limit), offset: None, limit_by } = clause else {
         return Err(CompileError::Unknown);
@@ -196,7 +198,7 @@ fn limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Scalar>> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
+enum ScanOrder {
     Any,
     Ascending,
     Descending,
@@ -204,26 +206,26 @@ enum Order {
 
 /// Returns the scan direction that satisfies ORDER BY. Fails with `CompileError::Unknown` if the rows would need a
 /// sort.
-fn order(
+fn scan_order(
     compiler: &mut Compiler<'_>,
     query: &Query,
     select: &Select,
     table: &Table,
     selection: &Selection,
-) -> Result<Order> {
-    let Some(order_by) = &query.order_by else { return Ok(Order::Any) };
+) -> Result<ScanOrder> {
+    let Some(order_by) = &query.order_by else { return Ok(ScanOrder::Any) };
     let OrderByKind::Expressions(expressions) = &order_by.kind else { return Err(CompileError::Unknown) };
     if order_by.interpolate.is_some() {
         return Err(CompileError::Unknown);
     }
-    let key = ordered_by(table, selection);
+    let key = ordering_columns(table, selection);
     let fixed = match &selection.access {
         Access::Points(points) if points.len() == 1 => key.len(),
         Access::Points(_) => return Err(CompileError::Unknown),
         Access::Range { prefix, .. } => prefix.len(),
     };
     let mut rest = key[fixed..].iter();
-    let mut order = Order::Any;
+    let mut order = ScanOrder::Any;
     for expression in expressions {
         let column = sorted_column(compiler, select, &expression.expr)?;
         if expression.with_fill.is_some() {
@@ -233,8 +235,8 @@ fn order(
             continue;
         }
         let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(CompileError::Unknown) };
-        let direction = direction(&expression.options, next, table).ok_or(CompileError::Unknown)?;
-        if order != Order::Any && order != direction {
+        let direction = column_scan_order(&expression.options, next, table).ok_or(CompileError::Unknown)?;
+        if order != ScanOrder::Any && order != direction {
             return Err(CompileError::Unknown);
         }
         order = direction;
@@ -258,7 +260,7 @@ pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: 
 }
 
 /// Returns the columns by which a selection's keys are ordered.
-fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
+fn ordering_columns(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
     match selection.index {
         Some(place) => table.indexes[place].columns.clone(),
         None => table.key.iter().map(|at| IndexColumn { at: *at, descending: false, nulls_first: false }).collect(),
@@ -266,7 +268,7 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
 }
 
 /// Returns the scan direction that gives a key column the wanted order; `None` if neither does.
-fn direction(requested: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
+fn column_scan_order(requested: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<ScanOrder> {
     // Types stored in PostgreSQL's binary form are not encoded in sort order, so a key scan cannot satisfy ORDER BY.
     if table.columns[column.at].column_type.is_opaque() {
         return None;
@@ -279,9 +281,9 @@ fn direction(requested: &OrderByOptions, column: &IndexColumn, table: &Table) ->
     let nulls_first = requested.nulls_first.unwrap_or(descending);
     let nulls = table.columns[column.at].nullable;
     if descending == column.descending && (!nulls || nulls_first == column.nulls_first) {
-        return Some(Order::Ascending);
+        return Some(ScanOrder::Ascending);
     }
-    (descending != column.descending && (!nulls || nulls_first != column.nulls_first)).then_some(Order::Descending)
+    (descending != column.descending && (!nulls || nulls_first != column.nulls_first)).then_some(ScanOrder::Descending)
 }
 
 /// Returns the positions of the columns that an INSERT lists, or of all visible columns if it has no column list.
@@ -323,7 +325,7 @@ pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     }
 }
 
-fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
+fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     if insert.on.is_some() {
         return Err(CompileError::Unknown);
     }
@@ -401,12 +403,12 @@ fn insert_row(compiler: &mut Compiler<'_>, table: &Table, columns: &[usize], row
             values[*at] = Some(compiler.assigned(expr, column.column_type, &column.name)?);
         }
     }
-    let value = |(at, value): (usize, Option<Scalar>)| value.map_or_else(|| drawn_or_default(compiler, table, at), Ok);
+    let value = |(at, value): (usize, Option<Scalar>)| value.map_or_else(|| compile_default(compiler, table, at), Ok);
     values.into_iter().enumerate().map(value).collect()
 }
 
 /// Compiles a column's default: the next value of its sequence if it has one, and otherwise its DEFAULT expression.
-fn drawn_or_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Result<Scalar> {
+fn compile_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Result<Scalar> {
     let column = &table.columns[at];
     match column.sequence {
         Some(sequence) => {
@@ -443,7 +445,7 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
     Ok(targets)
 }
 
-fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
+fn compile_update(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
         return Err(CompileError::Unknown);
     }
@@ -465,10 +467,10 @@ fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInpu
         };
         assignments.push((at, scalar));
     }
-    modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
+    compile_modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
 }
 
-fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
+fn compile_delete(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let [from] = from.as_slice() else { return Err(CompileError::Unknown) };
     if delete.using.is_some() || delete.limit.is_some() || !delete.tables.is_empty() || !delete.order_by.is_empty() {
@@ -476,10 +478,10 @@ fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInpu
     }
     let (table, alias) = plain_table(from, catalog)?;
     let compiler = Compiler::over(&table, alias, params);
-    modify(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
+    compile_modify(compiler, &table, delete.selection.as_ref(), None, delete.returning.as_deref())
 }
 
-fn modify(
+fn compile_modify(
     mut compiler: Compiler<'_>,
     table: &Table,
     selection: Option<&Expr>,

@@ -30,7 +30,7 @@ impl Projection {
         let mut projection = Projection { fields: Vec::new(), scalars: Vec::new() };
         for item in items {
             match item {
-                SelectItem::UnnamedExpr(expr) => projection.push(compiler, table, expr, name_of(expr)?)?,
+                SelectItem::UnnamedExpr(expr) => projection.push(compiler, table, expr, default_column_name(expr)?)?,
                 SelectItem::ExprWithAlias { expr, alias } => projection.push(compiler, table, expr, folded(alias))?,
                 SelectItem::Wildcard(options) if options.opt_exclude.is_none() && options.opt_rename.is_none() => {
                     projection.push_all(table);
@@ -132,11 +132,11 @@ pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
 
 /// Returns the column name that PostgreSQL gives to an expression without an alias. Fails with `CompileError::Unknown`
 /// except in simple cases.
-fn name_of(expr: &Expr) -> Result<String, CompileError> {
+fn default_column_name(expr: &Expr) -> Result<String, CompileError> {
     Ok(match expr {
         Expr::Identifier(name) => folded(name),
         Expr::CompoundIdentifier(parts) => parts.last().map(folded).unwrap_or_default(),
-        Expr::Nested(inner) => name_of(inner)?,
+        Expr::Nested(inner) => default_column_name(inner)?,
         Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => ANONYMOUS.to_owned(),
         Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => ANONYMOUS.to_owned(),
         Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => ANONYMOUS.to_owned(),

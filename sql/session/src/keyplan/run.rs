@@ -154,7 +154,7 @@ fn passes_filter(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
     }
 }
 
-fn limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
+fn eval_limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
     let Some(limit) = &plan.limit else { return Ok(None) };
     match limit.eval(env)? {
         Datum::Null => Ok(None),
@@ -169,7 +169,7 @@ fn limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
 pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<Read> {
     let KeyPlan::Read(read) = &**plan else { return Err(SqlError::internal("a writing plan was run as a read")) };
     let env = work.env(&[]);
-    let limit = limit(read, &env)?;
+    let limit = eval_limit(read, &env)?;
     work.reader.count(Counter::Scans, plan.scanned(), 1);
     let txn = work.reader.txn(read.target.table.storage_id);
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
@@ -224,7 +224,7 @@ async fn lock_points(
         let rows = locking.lock_as(txn, table, &keys, clause.mode, clause.on_locked).await?;
         Ok(keys.into_iter().zip(rows).collect())
     };
-    let found = locked_rows(
+    let found = lock_rows(
         &plan.target,
         &plan.selection,
         work,
@@ -279,16 +279,16 @@ impl RangeScan {
 pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     tracing::trace!(write_path = "key plan");
     match plan {
-        KeyPlan::Insert(plan) => insert(plan, work).await,
+        KeyPlan::Insert(plan) => run_insert(plan, work).await,
         KeyPlan::Modify(modified) => {
             work.reader.count(Counter::Scans, plan.scanned(), 1);
-            modify(modified, work).await
+            run_modify(modified, work).await
         }
         KeyPlan::Read(_) => Err(SqlError::internal("a reading plan was run as a write")),
     }
 }
 
-async fn insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
+async fn run_insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
     let drawn = take_sequence_values(plan, work).await?;
@@ -304,7 +304,7 @@ async fn insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
     plan.target.insert(txn, &rows, work.options(plan.target.table.storage_id)).await?;
     work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
-    return_sequence_values(plan.returning.as_ref(), &rows, work)
+    eval_returning(plan.returning.as_ref(), &rows, work)
 }
 
 /// Takes the sequence values for all rows of an INSERT, with one call per sequence.
@@ -332,11 +332,7 @@ async fn take_sequence_values(plan: &InsertPlan, work: &ExecutionState<'_>) -> S
     Ok(drawn)
 }
 
-fn return_sequence_values(
-    returning: Option<&Projection>,
-    rows: &[Vec<Datum>],
-    work: &ExecutionState<'_>,
-) -> SqlResult<Rows> {
+fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let mut out = Rows { count: rows.len(), datums: Vec::new() };
     if let Some(returning) = returning {
         for row in rows {
@@ -346,7 +342,7 @@ fn return_sequence_values(
     Ok(out)
 }
 
-async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
+async fn run_modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = work.reader.txn(target.table.storage_id);
     let changes = changes_of(plan, work, rows_to_change(plan, work, txn).await?)?;
@@ -363,7 +359,7 @@ async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
         work.enforce_constraints(&target.table, changes.len(), |at| RowChange::Delete(&changes[at].row)).await?;
     }
     let rows: Vec<Vec<Datum>> = changes.into_iter().map(|change| change.row).collect();
-    return_sequence_values(plan.returning.as_ref(), &rows, work)
+    eval_returning(plan.returning.as_ref(), &rows, work)
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
@@ -429,16 +425,8 @@ async fn rows_to_change(
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
-    locked_rows(
-        &plan.target,
-        &plan.selection,
-        work,
-        txn,
-        keys,
-        RowLockOptions { mode, on_locked: OnLocked::Wait },
-        lock,
-    )
-    .await
+    lock_rows(&plan.target, &plan.selection, work, txn, keys, RowLockOptions { mode, on_locked: OnLocked::Wait }, lock)
+        .await
 }
 
 /// Returns whether an UPDATE could violate a constraint: the table has a CHECK or a partition bound, or the statement
@@ -516,7 +504,7 @@ struct RowLockOptions {
 ///
 /// With a filter, or under REPEATABLE READ or SERIALIZABLE, the rows are first read at the snapshot. Only those that
 /// match there are locked, so the others cause no lock wait.
-async fn locked_rows<L>(
+async fn lock_rows<L>(
     target: &Target,
     selection: &Selection,
     work: &ExecutionState<'_>,

@@ -45,25 +45,25 @@ pub struct CacheScope<'a> {
 }
 
 #[derive(PartialEq, Eq, Hash)]
-struct Key {
+struct CacheKey {
     text: String,
     is_shape: bool,
     /// The types of the declared parameters, or of the literals that were stripped from the text.
     types: Vec<PgType>,
-    searched: SearchPathAndRole,
+    path_and_role: SearchPathAndRole,
     settings: Arc<str>,
 }
 
 impl CacheScope<'_> {
     /// Returns the cache key; `None` if the text is too long or the catalog is private to the session.
-    fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<Key> {
+    fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
         (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
             let (searched, settings) = (self.catalog.searched().clone(), Arc::clone(self.settings_key));
-            Key { text: text.into(), is_shape, types, searched, settings }
+            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings }
         })
     }
 
-    fn shape_key(&self, sql: &str) -> Option<(Key, Vec<Literal>)> {
+    fn shape_key(&self, sql: &str) -> Option<(CacheKey, Vec<Literal>)> {
         let shape = normalise::shape(sql)?;
         let types = shape.literals.iter().map(|literal| literal.literal_type(sql)).collect();
         Some((self.key(shape.text, true, types)?, shape.literals))
@@ -71,7 +71,7 @@ impl CacheScope<'_> {
 
     /// Parses literals as values of these types. Returns `None` if one is invalid; the statement then bypasses the
     /// cache, and planning it reports the error.
-    fn values<'a>(
+    fn parse_literals<'a>(
         &self,
         sql: &str,
         literals: impl Iterator<Item = &'a Literal>,
@@ -89,7 +89,7 @@ impl CacheScope<'_> {
 }
 
 #[derive(Default)]
-struct Entry {
+struct CacheEntry {
     plan: Option<Arc<StatementPlan>>,
     /// The parsed statement and the context of its analysis, for analysing it again later. Set only if the entry's key
     /// is the statement's exact text.
@@ -103,8 +103,8 @@ struct Entry {
     failures: u8,
 }
 
-impl Entry {
-    fn bytes(&self, key: &Key) -> usize {
+impl CacheEntry {
+    fn bytes(&self, key: &CacheKey) -> usize {
         let texts = key.text.len() + self.constants.iter().flatten().map(String::len).sum::<usize>();
         (ENTRY_BYTES + texts) * if self.plan.is_some() { PLAN_FACTOR } else { 1 }
     }
@@ -115,7 +115,7 @@ impl Entry {
 }
 
 /// An LRU cache of planned statements, and the estimated total bytes of its entries.
-pub(super) struct StatementCache(Mutex<(AgingCache<Key, Arc<Entry>>, usize)>);
+pub(super) struct StatementCache(Mutex<(AgingCache<CacheKey, Arc<CacheEntry>>, usize)>);
 
 impl Default for StatementCache {
     fn default() -> Self {
@@ -124,11 +124,11 @@ impl Default for StatementCache {
 }
 
 impl StatementCache {
-    fn get(&self, key: &Key) -> Option<Arc<Entry>> {
+    fn get(&self, key: &CacheKey) -> Option<Arc<CacheEntry>> {
         self.0.lock().0.get(key).cloned()
     }
 
-    fn put(&self, key: Key, entry: Entry) {
+    fn put(&self, key: CacheKey, entry: CacheEntry) {
         entry.plan.iter().flat_map(|plan| plan.queries()).for_each(|query| query.share());
         // Declared before the mutex guard, so that evicted plans are dropped after the mutex is released.
         let mut displaced = Vec::new();
@@ -184,14 +184,14 @@ impl StatementPlanner {
     ) {
         let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
         let entry = match self.cache.get(&key) {
-            None => Entry::default(),
+            None => CacheEntry::default(),
             Some(cached) if cached.failures > 0 => return,
             Some(_) => match analyze_twice([sql, sql], [declared, declared], analysis) {
                 Some([later, now]) if later.is_instance(&[], &now) => {
                     let source = Some((command.clone(), Arc::clone(analysis)));
-                    Entry { plan: Some(Arc::clone(plan)), source, ..Entry::default() }
+                    CacheEntry { plan: Some(Arc::clone(plan)), source, ..CacheEntry::default() }
                 }
-                _ => Entry { failures: 1, ..Entry::default() },
+                _ => CacheEntry { failures: 1, ..CacheEntry::default() },
             },
         };
         self.cache.put(key, entry);
@@ -210,7 +210,7 @@ impl StatementPlanner {
         }
         let plan = entry.valid_plan(scope.catalog)?;
         let varying = pairs().filter(|(_, constant)| constant.is_none()).map(|(literal, _)| literal);
-        scope.values(sql, varying, &plan.param_types).map(|values| (plan, values))
+        scope.parse_literals(sql, varying, &plan.param_types).map(|values| (plan, values))
     }
 
     /// Offers a simple-protocol statement's plan to the cache after [`Self::find_shape`] has missed it. If possible,
@@ -228,9 +228,16 @@ impl StatementPlanner {
             (PlanKind::Key(_), _) => {
                 let [text, _] = aligned_texts(sql, &literals);
                 let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
-                Entry { plan, constants: vec![None; literals.len()], no_key_plan_at: version, ..Entry::default() }
+                CacheEntry {
+                    plan,
+                    constants: vec![None; literals.len()],
+                    no_key_plan_at: version,
+                    ..CacheEntry::default()
+                }
             }
-            (_, None) => Entry { constants: texts.map(|text| Some(text.to_owned())).collect(), ..Entry::default() },
+            (_, None) => {
+                CacheEntry { constants: texts.map(|text| Some(text.to_owned())).collect(), ..CacheEntry::default() }
+            }
             (_, Some(cached)) => {
                 let constants = Vec::from_iter(
                     texts
@@ -251,12 +258,12 @@ impl StatementPlanner {
                     return;
                 }
                 match Self::parameterize(sql, &varying, analysis, scope) {
-                    Some(plan) => Entry { plan: Some(Arc::new(plan)), constants, ..Entry::default() },
-                    None => Entry {
+                    Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
+                    None => CacheEntry {
                         plan: valid_plan,
                         constants: cached.constants.clone(),
                         failures: cached.failures + 1,
-                        ..Entry::default()
+                        ..CacheEntry::default()
                     },
                 }
             }
@@ -279,7 +286,7 @@ impl StatementPlanner {
         if template.has_domain_parameters || !types.iter().all(|pg_type| has_plain_input(*pg_type)) {
             return None;
         }
-        let values = template.parameters(&scope.values(sql, varying.iter(), types)?).ok()?;
+        let values = template.parameters(&scope.parse_literals(sql, varying.iter(), types)?).ok()?;
         template.is_instance(&values, &instance).then(|| StatementPlan::query(template, &analysis.catalog).ok())?
     }
 }

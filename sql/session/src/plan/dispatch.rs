@@ -58,10 +58,10 @@ impl StatementPlanner {
         self.count_run();
         let compiled = compile::compile(text, &statement, catalog, StatementInputs::new(types, None)).ok()?;
         let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
-        let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
+        let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
         (fits
             && !has_triggers_or_rules(&plan, catalog)
-            && !shows_names(&plan)
+            && !returns_oid_alias(&plan)
             && check_materialized(&plan, catalog).is_ok())
         .then_some(plan)
     }
@@ -75,30 +75,30 @@ impl StatementPlanner {
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
         match command {
-            Command::Empty => Ok(StatementPlan::plain(PlanKind::Empty)),
-            Command::Copy(copy) => Ok(StatementPlan::plain(PlanKind::Copy(Arc::clone(copy)))),
+            Command::Empty => Ok(StatementPlan::from_kind(PlanKind::Empty)),
+            Command::Copy(copy) => Ok(StatementPlan::from_kind(PlanKind::Copy(Arc::clone(copy)))),
             Command::Utility(_) => Err(SqlError::unsupported("DDL within EXPLAIN, PREPARE or a query")),
-            Command::Define(tag) => Ok(StatementPlan::plain(PlanKind::Define(tag))),
+            Command::Define(tag) => Ok(StatementPlan::from_kind(PlanKind::Define(tag))),
             Command::CreateAs(create) => {
                 let placed = |error: SqlError| error.shifted(create.query_at as u32);
                 let command = parse_one(&create.query).map_err(placed)?;
                 let query = self.plan(&create.query, &command, catalog, options).map_err(placed)?;
-                let plan = StatementPlan::plain(PlanKind::CreateAs(Arc::clone(create)));
+                let plan = StatementPlan::from_kind(PlanKind::CreateAs(Arc::clone(create)));
                 Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
 
-            Command::Fetch(fetch) => Ok(StatementPlan::plain(PlanKind::Fetch(Arc::clone(fetch)))),
+            Command::Fetch(fetch) => Ok(StatementPlan::from_kind(PlanKind::Fetch(Arc::clone(fetch)))),
             Command::Declare(declare) => {
                 let cursor = &declare.cursor;
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
                 let query = query.map_err(|error| error.shifted(cursor.query_at as u32))?;
                 check_cursor(cursor, &query)?;
                 // DECLARE has the parameters of its query.
-                let plan = StatementPlan::plain(PlanKind::Declare(Arc::clone(declare)));
+                let plan = StatementPlan::from_kind(PlanKind::Declare(Arc::clone(declare)));
                 Ok(StatementPlan { param_types: query.param_types, ..plan })
             }
             Command::Explain(explain) => {
-                let mut plan = StatementPlan::plain(PlanKind::Explain(Arc::clone(explain)));
+                let mut plan = StatementPlan::from_kind(PlanKind::Explain(Arc::clone(explain)));
                 let inner = &explain.inner;
                 if pg::first_parameter(&inner.sql).is_some() {
                     let query = self.plan(&inner.sql, &inner.command, catalog, options);
@@ -107,9 +107,9 @@ impl StatementPlanner {
                 let fields: Arc<[Field]> = Arc::new([Field::computed("QUERY PLAN", explain.result_type())]);
                 Ok(StatementPlan { fields: Some(fields), ..plan })
             }
-            Command::Prepare(prepare) => Ok(StatementPlan::plain(PlanKind::Prepare(Arc::clone(prepare)))),
-            Command::Control(statement) => Ok(StatementPlan::plain(PlanKind::Control(Arc::clone(statement)))),
-            Command::Execute(execute) => Ok(StatementPlan::plain(PlanKind::Execute(Arc::clone(execute)))),
+            Command::Prepare(prepare) => Ok(StatementPlan::from_kind(PlanKind::Prepare(Arc::clone(prepare)))),
+            Command::Control(statement) => Ok(StatementPlan::from_kind(PlanKind::Control(Arc::clone(statement)))),
+            Command::Execute(execute) => Ok(StatementPlan::from_kind(PlanKind::Execute(Arc::clone(execute)))),
             Command::AsOf(time, command, text) => {
                 let plan = self.plan(text, command, catalog, options)?;
                 Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
@@ -138,9 +138,9 @@ impl StatementPlanner {
             |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.session_snapshot)));
         match compile::compile(sql, statement, catalog, inputs(options.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
-                let plan = StatementPlan::key(compiled.plan, compiled.params, catalog);
+                let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
-                let needs_executor = has_triggers_or_rules(&plan, catalog) || shows_names(&plan);
+                let needs_executor = has_triggers_or_rules(&plan, catalog) || returns_oid_alias(&plan);
                 return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
             }
             Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
@@ -261,6 +261,6 @@ fn may_be_compiler_limit(error: &SqlError) -> bool {
 }
 
 /// Returns whether a result column is a `regclass` or another OID alias type, whose names only the executor resolves.
-fn shows_names(plan: &StatementPlan) -> bool {
+fn returns_oid_alias(plan: &StatementPlan) -> bool {
     plan.fields.iter().flat_map(|fields| fields.iter()).any(|field| field.column_type.pg_type.is_named())
 }

@@ -115,7 +115,7 @@ pub enum ConstraintChecks {
 
 impl ConstraintChecks {
     /// Returns the constraint checks that an UPDATE of these columns needs.
-    fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
+    fn for_update(table: &TableDescriptor, assigned: &[usize]) -> Self {
         // Generated columns change with the columns that they are computed from.
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
         let assigned = Vec::from_iter(assigned.iter().copied().chain(generated.map(|(at, _)| at)));
@@ -132,20 +132,20 @@ impl ConstraintChecks {
             changes_foreign_key || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
         if needs_checks || table.has_exclusion() { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
-    fn inserting(table: &TableDescriptor) -> Self {
+    fn for_insert(table: &TableDescriptor) -> Self {
         if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }
     }
-    fn deleting(table: &TableDescriptor) -> Self {
+    fn for_delete(table: &TableDescriptor) -> Self {
         if table.family.referrers.is_empty() { ConstraintChecks::No } else { ConstraintChecks::Keys }
     }
-    fn of_key_plan(plan: &KeyPlan) -> Self {
+    fn for_key_plan(plan: &KeyPlan) -> Self {
         let table = &plan.target().table;
         match plan {
             KeyPlan::Read(_) => ConstraintChecks::No,
-            KeyPlan::Insert(_) => Self::inserting(table),
-            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::deleting(table),
+            KeyPlan::Insert(_) => Self::for_insert(table),
+            KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::for_delete(table),
             KeyPlan::Modify(ModifyPlan { assignments: Some(assignments), .. }) => {
-                Self::updating(table, &assignments.iter().map(|(at, _)| *at).collect::<Vec<_>>())
+                Self::for_update(table, &assignments.iter().map(|(at, _)| *at).collect::<Vec<_>>())
             }
         }
     }
@@ -161,7 +161,7 @@ impl ConstraintChecks {
 }
 
 impl StatementPlan {
-    pub(crate) fn plain(kind: PlanKind) -> Self {
+    pub(crate) fn from_kind(kind: PlanKind) -> Self {
         StatementPlan {
             kind,
             version: 0,
@@ -176,8 +176,8 @@ impl StatementPlan {
         }
     }
 
-    fn key(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
-        let constraint_checks = ConstraintChecks::of_key_plan(&plan);
+    fn from_key_plan(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
+        let constraint_checks = ConstraintChecks::for_key_plan(&plan);
         let table = plan.target().table.id;
         let mode = match (plan.writes(), plan.locks()) {
             (true, _) => Mode::RowExclusive,
@@ -195,7 +195,7 @@ impl StatementPlan {
             actor: catalog.searched().actor,
             param_types,
             constraint_checks,
-            ..StatementPlan::plain(PlanKind::Empty)
+            ..StatementPlan::from_kind(PlanKind::Empty)
         }
     }
 
@@ -211,7 +211,7 @@ impl StatementPlan {
             param_types: statement.parameter_types.clone(),
             version: catalog.plan_version(),
             actor: catalog.searched().actor,
-            ..StatementPlan::plain(PlanKind::Query(Arc::new(statement)))
+            ..StatementPlan::from_kind(PlanKind::Query(Arc::new(statement)))
         })
     }
 

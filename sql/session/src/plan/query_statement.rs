@@ -37,11 +37,11 @@ pub struct QueryStatement {
     pub locks: Vec<(u32, Mode)>,
     /// The statement's text plus the names of its parameter types, and the part of the catalog that was loaded for the
     /// names in that text. The statement was analysed against that part.
-    pub(super) names: (String, Arc<AnalyzerCatalog>),
+    pub(super) text_and_catalog: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
 
-fn unsupported() -> SqlError {
+fn not_a_query_error() -> SqlError {
     SqlError::unsupported("a statement other than one query, write, CALL or DO where a query is expected")
 }
 
@@ -55,7 +55,7 @@ impl QueryStatement {
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-        let [parsed] = &statements[..] else { return Err(unsupported()) };
+        let [parsed] = &statements[..] else { return Err(not_a_query_error()) };
         Self::analyze_parsed(parsed, sql, catalog, declared, session_snapshot)
     }
 
@@ -77,8 +77,11 @@ impl QueryStatement {
         let names = analyzer_catalog::of(&naming, catalog)?;
         let declared =
             Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
-        let mut analyzed =
-            QueryStatement { names: (naming, Arc::clone(&names)), write_kind: parsed.write_kind(), ..Self::default() };
+        let mut analyzed = QueryStatement {
+            text_and_catalog: (naming, Arc::clone(&names)),
+            write_kind: parsed.write_kind(),
+            ..Self::default()
+        };
         let mut types = Vec::new();
         let statements = match parsed.kind() {
             // The body of DO is compiled as an anonymous function that is private to this statement.
@@ -86,7 +89,7 @@ impl QueryStatement {
                 let mut names = Arc::unwrap_or_clone(names);
                 let call = pg::parse(&names.add_code(parsed, session_snapshot).map_err(located)?)?
                     .pop()
-                    .ok_or_else(unsupported)?;
+                    .ok_or_else(not_a_query_error)?;
                 analyzed.tag = Some("DO");
                 vec![(Statement::new(&call, Arc::new(names), &[], false, session_snapshot)?, true)]
             }
@@ -105,7 +108,7 @@ impl QueryStatement {
                     }
                 }
             }
-            _ => return Err(unsupported()),
+            _ => return Err(not_a_query_error()),
         };
         for (statement, is_main) in statements {
             if statement.parameters().len() > types.len() || types.contains(&0) {
@@ -146,7 +149,7 @@ impl QueryStatement {
 
     /// Whether an analysis against `catalog` would give the same statement.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        let (text, names) = &self.names;
+        let (text, names) = &self.text_and_catalog;
         self.queries.first().is_some_and(|first| Arc::ptr_eq(first.catalog(), catalog))
             || self.valid_for.check(catalog, || {
                 !self.queries.is_empty()
@@ -159,7 +162,8 @@ impl QueryStatement {
     /// [`Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
         let ([query], [other_query]) = (&self.queries[..], &other.queries[..]) else { return false };
-        Arc::ptr_eq(&self.names.1, &other.names.1) && query.statement().is_instance(values, other_query.statement())
+        Arc::ptr_eq(&self.text_and_catalog.1, &other.text_and_catalog.1)
+            && query.statement().is_instance(values, other_query.statement())
     }
 
     /// Returns the result columns for RowDescription; `None` if the statement returns no rows.
@@ -193,7 +197,7 @@ fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });
-    let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(unsupported)?;
+    let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(not_a_query_error)?;
     let origin = column.origin.and_then(|(oid, at)| {
         let table = catalog.by_id(pg::oids::id_of(oid)?)?;
         Some((oids::of(table.id), i16::try_from(table.visible().nth(at)?.1.id).ok()?))

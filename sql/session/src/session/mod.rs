@@ -82,7 +82,7 @@ use self::{
         batch::Batch, outbox::Outbox, portals::Portals, prepared_statements::PreparedStatements, simple::Queue,
     },
     settings::Settings,
-    transaction::{State, Transaction},
+    transaction::{Transaction, TransactionState},
     view::NameResolution,
 };
 use crate::field::Field;
@@ -182,7 +182,7 @@ impl Session {
         };
         let clock = host::clock::StatementClock::new(Arc::clone(&session.gateway.config().clock));
         session.settings.format.clock = Some(Arc::new(clock));
-        session.settings_editor().begin_settings(startup).map_err(SqlError::fatal)?;
+        session.settings_editor().init_settings(startup).map_err(SqlError::fatal)?;
         session.backend.set_application_name(session.settings.show("application_name")?);
         Ok(session)
     }
@@ -192,10 +192,10 @@ impl Session {
         match std::mem::replace(&mut self.active, ActiveWork::Nothing) {
             ActiveWork::Nothing => Ok(None),
             ActiveWork::Portal(name, left) => {
-                self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None)
+                self.next_portal_step(name, left).await.inspect_err(|_| self.copy_in = None)
             }
             ActiveWork::Batch(batch) => batch.next_step(self).boxed().await.inspect_err(|_| self.end_implicit()),
-            ActiveWork::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
+            ActiveWork::Simple(queue) => self.next_queue_step(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.end_implicit();
             }),
@@ -213,7 +213,7 @@ impl Session {
         self.portals.close_unheld();
         self.rollback();
         if let Some(modes) = modes {
-            self.transaction.state = transaction::State::Failed { explicit: true, resumable: None, modes };
+            self.transaction.state = transaction::TransactionState::Failed { explicit: true, resumable: None, modes };
         }
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }
@@ -234,7 +234,7 @@ impl Session {
     }
     /// Returns whether a transaction is open and has not failed, be it a block or an implicit one.
     pub fn has_open_transaction(&self) -> bool {
-        matches!(self.transaction.state, State::Open(_))
+        matches!(self.transaction.state, TransactionState::Open(_))
     }
     /// Returns the transaction status.
     pub fn status(&self) -> TransactionStatus {
@@ -244,8 +244,8 @@ impl Session {
     /// if no timeout is set.
     pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
         let (limit, error) = match self.status() {
-            TransactionStatus::Idle => (self.settings.typed.idle_session_timeout?, SqlError::idle_session()),
-            _ => (self.settings.typed.idle_in_transaction_timeout?, SqlError::idle_in_transaction()),
+            TransactionStatus::Idle => (self.settings.parsed.idle_session_timeout?, SqlError::idle_session()),
+            _ => (self.settings.parsed.idle_in_transaction_timeout?, SqlError::idle_in_transaction()),
         };
         Some(self.gateway.config().clock.sleep(limit).map(|()| error).boxed())
     }
@@ -277,7 +277,7 @@ impl Session {
     }
     /// Returns the encoding of the text that the client sends and receives.
     pub fn client_encoding(&self) -> pg::Encoding {
-        self.settings.typed.client_encoding
+        self.settings.parsed.client_encoding
     }
     /// Takes the notices raised since the last call. They must be sent before the next response.
     pub fn take_notices(&mut self) -> Vec<SqlError> {
@@ -302,10 +302,10 @@ impl Session {
             self.portals.clear();
             self.rollback();
             self.backend.cancel.begin_closing();
-            self.settings.typed.lock_timeout = None;
+            self.settings.parsed.lock_timeout = None;
             self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
-            self.drop_temporary().await;
-            self.log().disconnection();
+            self.drop_temp_objects().await;
+            self.log().log_disconnection();
         })
     }
 

@@ -108,7 +108,7 @@ impl Session {
     }
 
     /// Short for [`TransactionAccess::open`].
-    pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
+    pub(super) fn open_transaction(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.ensure_open(explicit, &self.settings, &self.gateway)
     }
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use pg::ddl::CreateTable;
 use table::write::Target;
 
-use super::{SessionView, functions::OF_TRANSACTION, settings::Settings, transaction::State};
+use super::{SessionView, functions::OF_TRANSACTION, settings::Settings, transaction::TransactionState};
 
 /// Maximum number of catalog snapshots that a session caches, one for each combination of user and search path. A
 /// session switches between a few through SET ROLE, SECURITY DEFINER and functions' SET clauses.
@@ -27,17 +27,17 @@ const MAX_VIEWS: usize = 4;
 #[derive(Default)]
 pub(crate) struct NameResolution {
     /// The cached views of the catalog, one for each user and search path, the most recently used first.
-    views: Mutex<Vec<CachedView>>,
+    views: Mutex<Vec<CachedCatalogView>>,
     /// Whether the session has created temporary objects.
     pub has_temporary: bool,
     /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     pub schema_changes: u64,
 }
 
-struct CachedView {
+struct CachedCatalogView {
     catalog: Arc<CatalogSnapshot>,
-    path: Arc<[String]>,
-    session: (SessionRoles, bool, Option<u64>),
+    search_path: Arc<[String]>,
+    session_key: (SessionRoles, bool, Option<u64>),
     view: Arc<CatalogSnapshot>,
     /// The effective search path: those schemas of the `search_path` setting that exist and that the user may use.
     schemas: Arc<[String]>,
@@ -54,11 +54,11 @@ impl SessionView<'_> {
     /// Returns the session's effective search path and user. The temporary schema is included once the session has
     /// temporary objects, or if `creating` is set because the statement may create one.
     pub(crate) fn search_path_and_role(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
-        let actor = self.settings.actor();
+        let actor = self.settings.session_roles();
         let user = catalog.roles().name_of(actor.user);
         let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
         let mut begins_with_temporary = false;
-        for name in self.settings.path().iter().map(|name| if name == "$user" { &user } else { name }) {
+        for name in self.settings.search_path().iter().map(|name| if name == "$user" { &user } else { name }) {
             let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
             if name == "pg_temp" {
                 temporary_at = path.len();
@@ -75,7 +75,7 @@ impl SessionView<'_> {
         let has_temporary = creating || self.names.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
-        let snapshot_partitions = self.transaction.older_catalog(catalog).map_or_else(Vec::new, |older| {
+        let snapshot_partitions = self.transaction.catalog_at_snapshot(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
         });
@@ -125,7 +125,7 @@ impl SessionView<'_> {
     pub fn shared_session_snapshot(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
         let mut views = self.names.views.lock();
-        let Some(CachedView { session_snapshot, .. }) = views.first_mut() else {
+        let Some(CachedCatalogView { session_snapshot, .. }) = views.first_mut() else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
         session_snapshot.take_if(|(cached_generation, _)| *cached_generation != generation);
@@ -138,12 +138,13 @@ impl SessionView<'_> {
     }
 
     fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
-        let older = self.transaction.older_catalog(&catalog).map(|older| older.version);
-        let (path, session) = (self.settings.path(), (self.settings.actor(), self.names.has_temporary, older));
+        let older = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
+        let (path, session) =
+            (self.settings.search_path(), (self.settings.session_roles(), self.names.has_temporary, older));
         let mut views = self.names.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
-        let is_same = |cached: &CachedView| {
-            cached.session == session && (Arc::ptr_eq(&cached.path, path) || cached.path == *path)
+        let is_same = |cached: &CachedCatalogView| {
+            cached.session_key == session && (Arc::ptr_eq(&cached.search_path, path) || cached.search_path == *path)
         };
         if let Some(at) = views.iter().position(is_same) {
             views[..=at].rotate_right(1);
@@ -153,15 +154,24 @@ impl SessionView<'_> {
         let view = self.gateway.seen_catalogs().of(&catalog, self.search_path_and_role(&catalog, false));
         let schemas = pg::authority::Authority::schemas(&*view).into();
         let path = Arc::clone(path);
-        views
-            .insert(0, CachedView { session_snapshot: None, schemas, catalog, path, session, view: Arc::clone(&view) });
+        views.insert(
+            0,
+            CachedCatalogView {
+                session_snapshot: None,
+                schemas,
+                catalog,
+                search_path: path,
+                session_key: session,
+                view: Arc::clone(&view),
+            },
+        );
         view
     }
 
     /// The catalog as this session's statements see it.
     pub fn snapshot(&self) -> Arc<CatalogSnapshot> {
         self.catalog_view(match &self.transaction.state {
-            State::Open(open) => match &open.pending {
+            TransactionState::Open(open) => match &open.pending {
                 Some(pending) => Arc::clone(&pending.catalog),
                 None => self.catalog.of(self.backend.database.id),
             },
@@ -172,7 +182,7 @@ impl SessionView<'_> {
     /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
     pub(crate) fn now_us(&self) -> i64 {
         match &self.transaction.state {
-            State::Open(open) => open.now_us,
+            TransactionState::Open(open) => open.now_us,
             _ => self.transaction.message_us.unwrap_or_else(|| self.gateway.now_us()) as i64,
         }
     }
@@ -192,14 +202,14 @@ impl SessionView<'_> {
     pub(crate) fn settings_with_modes(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
         let (read_only, deferrable) = match &self.transaction.state {
-            State::Open(open) => (open.read_only, open.deferrable),
-            _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
+            TransactionState::Open(open) => (open.read_only, open.deferrable),
+            _ => (settings.parsed.default_read_only, settings.parsed.default_deferrable),
         };
         let shown = |truth| if truth { "on" } else { "off" };
         let values = [self.transaction.isolation(self.settings)?.name(), shown(read_only), shown(deferrable)];
         for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
             if settings.show(name)? != value {
-                settings.put(name, value.to_owned());
+                settings.set_unchecked(name, value.to_owned());
             }
         }
         Ok(settings)
@@ -213,7 +223,7 @@ impl SessionView<'_> {
 
     /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if
     /// there is no schema to create the table in.
-    pub(crate) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
+    pub(crate) fn resolve_new_name(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
         let catalog = self.snapshot();
         let schema = catalog
             .seen_from(self.search_path_and_role(&catalog, true))

@@ -37,7 +37,7 @@ pub struct DeferredSavepoint {
 }
 
 /// The deferred events of one constraint on one table that have not run yet. They are all of that constraint's events
-/// in the transaction's event log, from position `first` on.
+/// in the transaction's event log, from `first_position` on.
 #[derive(Clone, Debug)]
 struct PendingEvents {
     first_position: usize,

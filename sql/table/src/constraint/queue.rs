@@ -59,8 +59,8 @@ pub enum Step {
     Exclusions(Vec<Event>),
 }
 
-/// A table that the statement has written. `referrers` lists the foreign keys that reference it, oldest first, each
-/// with the id of the referencing table.
+/// A table that the statement has written. `referencing_keys` lists the foreign keys that reference it, oldest first,
+/// each with the id of the referencing table.
 struct WrittenTable {
     target: Arc<Target>,
     referencing_keys: Vec<(u32, ForeignKeyDescriptor)>,

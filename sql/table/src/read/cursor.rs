@@ -176,7 +176,7 @@ pub struct IndexRead<'a> {
     pub reverse: bool,
 }
 
-/// Keys to fetch in one request. `owners` holds, for each key, the position of the cursor that gets the result.
+/// Keys to fetch in one request. `cursor_indexes` holds, for each key, the position of the cursor that gets the result.
 #[derive(Default)]
 struct KeyBatch {
     keys: SmallVec<[Bytes; 4]>,

@@ -182,7 +182,7 @@ impl SpillSpace {
 pub struct Reservation {
     space: SpillSpace,
     guaranteed_bytes: usize,
-    /// The bytes that this reservation has taken from the pool. Its holder may use `floor` more bytes than this.
+    /// The bytes that this reservation has taken from the pool. Its holder may use `guaranteed_bytes` beyond this.
     granted_bytes: usize,
     used_memory: OperatorMemory,
 }

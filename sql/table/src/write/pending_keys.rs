@@ -20,7 +20,7 @@ pub struct PendingKeys {
     lock_only_keys: Vec<Bytes>,
     /// Whether the pending unique keys will be checked by reading them ([`ConflictCheck::Read`]), not by locking them.
     is_read: bool,
-    /// A view of the transaction from before it wrote the keys in `new`. Reading such a key through it reveals a
+    /// A view of the transaction from before it wrote the keys in `new_keys`. Reading such a key through it reveals a
     /// duplicate. Used only with `ConflictCheck::Read`.
     txn_before_writes: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.

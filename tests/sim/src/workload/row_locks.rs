@@ -54,14 +54,14 @@ struct ExpectedBalance {
 
 impl RowLockWorkload {
     /// Records a deposit or withdrawal (`change`) before its commit starts. It counts as having an unknown outcome
-    /// until `end` is called.
+    /// until `record_outcome` is called.
     fn record_pending(&self, pair: u64, change: i64) {
         let account = &mut self.expected_balances.lock()[pair as usize];
         account.unknown_sums.0 += change.min(0);
         account.unknown_sums.1 += change.max(0);
     }
 
-    /// Records the outcome of a deposit or withdrawal. `begin` must have been called for it before its commit.
+    /// Records the outcome of a deposit or withdrawal. `record_pending` must have been called for it before its commit.
     fn record_outcome(&self, pair: u64, change: i64, result: &Result<(), Error>) {
         if let Err(Error::CommitUnknown(_)) = result {
             return;

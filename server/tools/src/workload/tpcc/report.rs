@@ -53,7 +53,7 @@ impl Histogram {
     }
 }
 
-/// The combined statistics of all terminals. Points in time are values of `Driver::now`.
+/// The combined statistics of all terminals. Points in time are values of `Driver::elapsed`.
 #[derive(Default)]
 pub(super) struct Report {
     started_at: Duration,

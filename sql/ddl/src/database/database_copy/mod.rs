@@ -212,7 +212,7 @@ impl DatabaseCopy<'_> {
         }
     }
 
-    /// Copies the objects and sequences, and adds the tables to the catalog `copy`.
+    /// Copies the objects and sequences, and adds the tables to `new_catalog`.
     fn copy_definitions(&mut self) {
         let new = self.new_database.id;
         if let Some(database) = self.pending.catalog.object(new) {

@@ -29,8 +29,8 @@ pub(super) struct CorrectionMerge {
     /// The old row versions to merge into the scan, sorted by index key. The snapshot must see them, but a storage read
     /// misses them, for example because this transaction has reused their keys.
     old_versions: Vec<OrderedRow>,
-    /// The key ranges that the scan has not finished, in scan order. Each has the rows of `extra` that fall into it and
-    /// have not been moved to `ready` yet.
+    /// The key ranges that the scan has not finished, in scan order. Each has the rows of `old_versions` that fall into
+    /// it and have not been moved to `merged_rows` yet.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
     /// The merged rows whose position is settled, in output order. No later row of the cursor can sort before them.
     merged_rows: VecDeque<OrderedRow>,
@@ -63,8 +63,8 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Prepares for a rescan: assigns the rows of `extra` to the scan's key ranges, and leaves out the rest. A bitmap
-    /// scan gets all rows of `extra`, because its filter rechecks every condition.
+    /// Prepares for a rescan: assigns the rows of `old_versions` to the scan's key ranges, and leaves out the rest. A
+    /// bitmap scan gets all rows of `old_versions`, because its filter rechecks every condition.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -88,7 +88,7 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Adds the index cursor's next row to the merged output, after any rows of `extra` that sort before it.
+    /// Adds the index cursor's next row to the merged output, after any rows of `old_versions` that sort before it.
     pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
         if self.corrections.hides(key) {
             return Ok(());
@@ -108,8 +108,8 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Queues the remaining rows of `extra` for output, once the index cursor has ended. Returns whether any rows are
-    /// left to output.
+    /// Queues the remaining rows of `old_versions` for output, once the index cursor has ended. Returns whether any
+    /// rows are left to output.
     pub(super) fn finish(&mut self) -> bool {
         self.merged_rows.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
         !self.merged_rows.is_empty()

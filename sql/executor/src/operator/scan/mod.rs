@@ -52,7 +52,7 @@ struct PrefetchHint {
 pub(super) struct ScanState {
     cursor: IndexCursor,
     prefetch_hints: VecDeque<PrefetchHint>,
-    /// The cursors of the future rescans that `prefetch` has queued, one for each entry of `announcements`.
+    /// The cursors of the future rescans that `prefetch` has queued, one for each entry of `prefetch_hints`.
     prefetched_cursors: VecDeque<IndexCursor>,
     /// Whether a rescan has searched the prefetch queue since the last `prefetch` call. If so, the next call begins a
     /// new batch, and first clears the queue.

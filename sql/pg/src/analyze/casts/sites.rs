@@ -238,7 +238,7 @@ impl SiteCollector<'_> {
             Node::CaseExpr(case) => self.visit_case(case),
             Node::CoalesceExpr(list) => self.report_site(CoercionRule::CommonType, list.args.iter_mut().flatten()),
             Node::MinMaxExpr(list) => self.report_site(CoercionRule::CommonType, list.args.iter_mut().flatten()),
-            // An inner constructor must stay visible to `convert`, so it is no operand.
+            // An inner constructor must stay visible to `visit_coercion`, so it is no operand.
             Node::A_ArrayExpr(array) if matches!(array.elements[..], [Some(Node::A_ArrayExpr(_)), ..]) => {}
             Node::A_ArrayExpr(array) => self.report_site(CoercionRule::CommonType, array.elements.iter_mut().flatten()),
             _ => {}

@@ -85,8 +85,9 @@ pub(crate) fn add_extension_entries(all: &mut Vec<SessionType>, catalog: &Catalo
     for operator_row in all {
         let SessionType::Domain(domain) = operator_row else { continue };
         for (_, stored) in &mut domain.checks {
-            // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see `check`). If it
-            // does, store an empty expression, so that evaluating the constraint raises an error.
+            // Preparing the constraint should not fail, because CREATE DOMAIN has already tried it (see
+            // `check_supported_use`). If it does, store an empty expression, so that evaluating the constraint raises
+            // an error.
             *stored = lower_stored_expr(stored, catalog).unwrap_or_default();
         }
     }

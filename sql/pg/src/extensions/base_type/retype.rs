@@ -119,8 +119,8 @@ fn mark_as_citext(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// If `expr` is a provisional cast from `citext` to `text` that `mark` has added, removes the cast and returns the oid
-/// of `citext`.
+/// If `expr` is a provisional cast from `citext` to `text` that `mark_as_citext` has added, removes the cast and
+/// returns the oid of `citext`.
 fn remove_provisional_cast(expr: &mut Expr) -> Option<u32> {
     *expr = implicit_cast_operand(expr).filter(|_| expr.typmod == MARKED)?.clone();
     citext_oid(expr.ty)
@@ -323,7 +323,7 @@ impl RetypePass<'_> {
             }
             ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
             // Handle only an `ARRAY[…]` that the user wrote. The array that the analyser builds for an IN list has no
-            // source location; `list` handles it, because its type also depends on the left operand of IN.
+            // source location; `retype_in_list` handles it, because its type also depends on the left operand of IN.
             ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }

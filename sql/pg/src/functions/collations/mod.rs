@@ -68,7 +68,7 @@ pub(crate) enum CharacterRules {
     Unicode,
     /// Only ASCII letters have a case and a class, as under "C".
     Ascii,
-    /// Those of a collator that [has its own](Collator::has_own_cases).
+    /// Those of a collator that [has its own](Collator::has_special_casing).
     Of(Collator),
 }
 

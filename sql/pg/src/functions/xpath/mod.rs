@@ -1,9 +1,9 @@
 //! `xpath`, `xpath_exists` and `XMLEXISTS`: XPath 1.0 (W3C Recommendation of 16 November 1999) over an XML document.
 //!
 //! ```text
-//!   path ── syntax ──► Expr ──┐
-//!                             ├── evaluate ──► nodes, a string, a number or a boolean
-//!   xml ── document ──► Tree ─┘
+//!   path ── syntax ──► Expr ─────────┐
+//!                                    ├── evaluate ──► nodes, a string, a number or a boolean
+//!   xml ── document ──► XmlDocument ─┘
 //! ```
 
 mod document;

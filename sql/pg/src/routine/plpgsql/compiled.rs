@@ -76,7 +76,7 @@ pub(super) struct CompiledFunction {
     /// `None` for the code of DO.
     definition: Option<Function>,
     declared_types: DeclaredTypes,
-    /// The generations of the catalog views in which `declared` has been checked.
+    /// The generations of the catalog views in which `declared_types` has been checked.
     checked_generations: RefCell<VecDeque<u64>>,
     /// The row type of a trigger's table.
     trigger_row_shape: RefCell<Option<Rc<RowShape>>>,

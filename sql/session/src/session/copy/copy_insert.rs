@@ -34,8 +34,8 @@ pub(crate) struct CopyInsert {
     /// The number of characters before the condition in the statement.
     condition_at: usize,
     rows: RowStore,
-    /// The condition, if [`compile_preview`] can compile it.
-    preview: Option<Expression>,
+    /// The condition, if [`compile_condition`] can compile it.
+    compiled_condition: Option<Expression>,
     /// The number of received rows that are known to pass the condition.
     pub accepted_rows: u64,
     /// The number of received rows that are known to fail the condition.
@@ -44,7 +44,7 @@ pub(crate) struct CopyInsert {
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
 /// INSERT. Returns `None` if the condition needs a default, or if evaluating it twice could have an effect.
-fn compile_preview(condition: &str, table: &Table, copied: &[usize]) -> Option<Expression> {
+fn compile_condition(condition: &str, table: &Table, copied: &[usize]) -> Option<Expression> {
     let compiled = Expression::check(condition, table).ok()?;
     let is_repeatable = !compiled.is_volatile() && !compiled.calls_users();
     let needs_default = compiled.columns().any(|at| !copied.contains(&at));
@@ -57,10 +57,18 @@ impl CopyInsert {
         let (columns, rows) =
             (columns_of(table, &copy.what.columns)?, RowStore::new(&view.transaction.cumulative.spill));
         let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
-        let preview = condition.as_deref().and_then(|condition| compile_preview(condition, table, &columns));
+        let preview = condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
         let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
-        let insert =
-            CopyInsert { table, columns, condition, condition_at, rows, preview, accepted_rows, excluded_rows };
+        let insert = CopyInsert {
+            table,
+            columns,
+            condition,
+            condition_at,
+            rows,
+            compiled_condition: preview,
+            accepted_rows,
+            excluded_rows,
+        };
         insert.analyze(view)?;
         insert.check_condition().map(|()| insert)
     }
@@ -77,7 +85,7 @@ impl CopyInsert {
 
     /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
     pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
-        let Some(preview) = &self.preview else {
+        let Some(preview) = &self.compiled_condition else {
             self.accepted_rows += u64::from(self.condition.is_none());
             return;
         };
@@ -116,11 +124,11 @@ impl CopyInsert {
             session.backend.set_copied_rows(writes.row_count, received_rows.saturating_sub(writes.input_rows));
             running.finish(session)
         });
-        session.transaction().return_sequence_values().and(count.map_err(SqlError::without_position))
+        session.transaction().return_unused_values().and(count.map_err(SqlError::without_position))
     }
 
     /// Returns the SQL of a one-row subquery with these columns.
-    fn row_of(&self, columns: &[usize]) -> String {
+    fn one_row_subquery(&self, columns: &[usize]) -> String {
         let targets = columns
             .iter()
             .zip(1..)
@@ -129,7 +137,7 @@ impl CopyInsert {
     }
 
     /// Makes an error of the query `sql`, which ends with the condition, refer to the WHERE clause of COPY.
-    fn in_condition(&self, error: SqlError, sql: &str) -> SqlError {
+    fn locate_in_condition(&self, error: SqlError, sql: &str) -> SqlError {
         let before = sql.chars().count() - self.condition.as_ref().map_or(0, |condition| condition.chars().count());
         let message = error.message.replace("allowed in WHERE", "allowed in COPY FROM WHERE conditions");
         match error.position.and_then(|at| at.checked_sub(before as u32)) {
@@ -144,12 +152,14 @@ impl CopyInsert {
             (quoted(&table.schema), quoted(&table.name), Vec::from_iter(table.visible().map(|(at, _)| at)));
         let list = Vec::from_iter(self.columns.iter().map(|at| quoted(&table.columns[*at].name))).join(", ");
         let list = if list.is_empty() { list } else { format!("({list}) OVERRIDING SYSTEM VALUE") };
-        let insert =
-            format!("INSERT INTO {schema}.{name} {list} SELECT * FROM {} AS {ALIAS}", self.row_of(&self.columns));
+        let insert = format!(
+            "INSERT INTO {schema}.{name} {list} SELECT * FROM {} AS {ALIAS}",
+            self.one_row_subquery(&self.columns)
+        );
         let filter = self
             .condition
             .as_ref()
-            .map(|condition| format!("SELECT * FROM {} AS {name} WHERE {condition}", self.row_of(&all)));
+            .map(|condition| format!("SELECT * FROM {} AS {name} WHERE {condition}", self.one_row_subquery(&all)));
         let names = analyzer_catalog::of(
             &format!("{insert}; {}", filter.as_deref().unwrap_or_default()),
             &without_rules(&catalog, table),
@@ -181,8 +191,9 @@ impl CopyInsert {
                 pg::Error::new(pg::SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in COPY FROM WHERE condition");
             Err(SqlError::located(error.with_position(position), sql))
         };
-        let filter =
-            filter.map(|sql| analyze_filter(&sql).map_err(|error| self.in_condition(error, &sql))).transpose()?;
+        let filter = filter
+            .map(|sql| analyze_filter(&sql).map_err(|error| self.locate_in_condition(error, &sql)))
+            .transpose()?;
         let statement = analyze(&insert, &self.columns).map_err(SqlError::without_position)?;
         CachedQuery::new(statement.into_copy(ALIAS, filter), insert.into(), &catalog)
     }

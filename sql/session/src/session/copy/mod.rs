@@ -43,7 +43,7 @@ use self::{copy_insert::CopyInsert, copy_target::view_as_table};
 use super::{
     ActiveWork, Session, Step, TransactionAccess,
     protocol::{
-        portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
+        portal::{CommandTag, Portal, PortalState, PreparedStatement, RowSource, RunningStatement},
         step::{CopyFormat, RowBatch},
     },
 };
@@ -58,12 +58,12 @@ const BYTES_AT_ONCE: usize = 16 << 20;
 pub struct CopyOut {
     query: Portal,
     writer: RowWriter,
-    stage: Stage,
+    stage: CopyOutStage,
     count: u64,
 }
 
 /// The protocol response that a COPY TO sends next.
-enum Stage {
+enum CopyOutStage {
     Response,
     Rows,
     End,
@@ -74,7 +74,7 @@ enum Stage {
 pub(super) struct CopyIn {
     target: Target,
     input: Input,
-    sink: Sink,
+    sink: CopyInSink,
     /// The columns filled from a sequence: position, sequence, and the cast to the column's type.
     sequence_columns: Vec<(usize, Sequence, Scalar)>,
     /// The rows that have been parsed but not stored yet.
@@ -83,14 +83,14 @@ pub(super) struct CopyIn {
     unstored_bytes: usize,
     is_announced: bool,
     count: u64,
-    single: bool,
+    is_autocommit: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
     checks: EventQueue,
     /// The session's format settings, with the transaction's start time.
     settings: FormatSettings,
 }
 
-enum Sink {
+enum CopyInSink {
     /// Rows are bulk-loaded into storage that other transactions cannot see yet, and committed in batches.
     Bulk(Box<BulkWriter>),
     /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
@@ -122,12 +122,12 @@ impl CopyOut {
         Box::pin(async move {
             loop {
                 match self.stage {
-                    Stage::Response => {
-                        self.stage = Stage::Rows;
+                    CopyOutStage::Response => {
+                        self.stage = CopyOutStage::Rows;
                         let (columns, binary) = (self.writer.width() as i16, self.writer.is_binary());
                         return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
                     }
-                    Stage::Rows => {
+                    CopyOutStage::Rows => {
                         match session.advance_portal(&mut self.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
                             Some(Step::Rows(batch)) => {
                                 self.write(&batch)?;
@@ -135,7 +135,7 @@ impl CopyOut {
                             }
                             _ => {
                                 self.writer.finish();
-                                self.stage = Stage::End;
+                                self.stage = CopyOutStage::End;
                             }
                         }
                         if let Some(data) = self.writer.take() {
@@ -143,11 +143,11 @@ impl CopyOut {
                             return Ok(Some(Step::CopyData(data)));
                         }
                     }
-                    Stage::End => {
-                        self.stage = Stage::Tag;
+                    CopyOutStage::End => {
+                        self.stage = CopyOutStage::Tag;
                         return Ok(Some(Step::CopyEnd));
                     }
-                    Stage::Tag => return Ok(None),
+                    CopyOutStage::Tag => return Ok(None),
                 }
             }
         })
@@ -156,7 +156,7 @@ impl CopyOut {
 
 impl CopyIn {
     /// Returns CopyInResponse on the first call, and `None` afterwards.
-    pub(super) fn announce(&mut self) -> Option<Step> {
+    pub(super) fn take_copy_response(&mut self) -> Option<Step> {
         if std::mem::replace(&mut self.is_announced, true) {
             return None;
         }
@@ -165,32 +165,32 @@ impl CopyIn {
 
     /// Returns how many parsed rows COPY FROM collects before storing them. For a bulk load this is usually 1, so that
     /// an error can be attributed to the input line that was just read.
-    fn rows_at_once(&self) -> usize {
+    fn batch_size(&self) -> usize {
         match &self.sink {
-            Sink::Bulk(_) if self.sequence_columns.is_empty() && !self.target.table.checks_new_rows() => 1,
-            Sink::Bulk(_) | Sink::Buffer | Sink::Insert(_) | Sink::Refusal(_) => ROWS_AT_ONCE,
-            Sink::Undecided => staging::MIN_ROWS,
+            CopyInSink::Bulk(_) if self.sequence_columns.is_empty() && !self.target.table.checks_new_rows() => 1,
+            CopyInSink::Bulk(_) | CopyInSink::Buffer | CopyInSink::Insert(_) | CopyInSink::Refusal(_) => ROWS_AT_ONCE,
+            CopyInSink::Undecided => staging::MIN_ROWS,
         }
     }
 
     async fn parse_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         access.backend.cancel.check()?;
-        if let Sink::Refusal(error) = &self.sink {
+        if let CopyInSink::Refusal(error) = &self.sink {
             return Err(error.clone());
         }
         let mut read = 0;
         while let Some(row) = self.input.next_row()? {
             read += 1;
-            if let Sink::Insert(insert) = &mut self.sink {
+            if let CopyInSink::Insert(insert) = &mut self.sink {
                 insert.count(&row, &self.settings);
             }
             self.rows.push(row);
-            if self.rows.len() >= self.rows_at_once() {
+            if self.rows.len() >= self.batch_size() {
                 self.store_rows(access).await?;
             }
         }
         match &self.sink {
-            Sink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
+            CopyInSink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
             _ => access.backend.progresses(read, 0),
         }
         match self.unstored_bytes > BYTES_AT_ONCE {
@@ -205,16 +205,16 @@ impl CopyIn {
         self.sink = match staging::begin_load(access, &self.target.table, has_many).await? {
             Some(writer) => {
                 self.target = writer.target().clone();
-                Sink::Bulk(Box::new(writer))
+                CopyInSink::Bulk(Box::new(writer))
             }
-            None => Sink::Buffer,
+            None => CopyInSink::Buffer,
         };
         Ok(())
     }
 
     /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
     async fn store_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
-        if matches!(self.sink, Sink::Undecided) {
+        if matches!(self.sink, CopyInSink::Undecided) {
             self.choose_sink(access).await?;
         }
         let mut rows = std::mem::take(&mut self.rows);
@@ -222,7 +222,7 @@ impl CopyIn {
         if rows.is_empty() {
             return Ok(());
         }
-        if let Sink::Insert(insert) = &mut self.sink {
+        if let CopyInSink::Insert(insert) = &mut self.sink {
             return rows.iter().try_for_each(|row| insert.push(row));
         }
         self.count += rows.len() as u64;
@@ -237,12 +237,12 @@ impl CopyIn {
                 row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
-        let is_line_by_line = self.rows_at_once() == 1;
+        let is_line_by_line = self.batch_size() == 1;
         if is_line_by_line {
             self.input.skip_checks();
         }
         match &mut self.sink {
-            Sink::Bulk(writer) => {
+            CopyInSink::Bulk(writer) => {
                 for row in &rows {
                     writer.push(row, &self.settings).await.map_err(|error| {
                         let is_of_line =
@@ -251,7 +251,7 @@ impl CopyIn {
                     })?;
                 }
             }
-            _ => copy_buffer(access, &self.target, &rows, self.single).await?,
+            _ => write_to_buffer(access, &self.target, &rows, self.is_autocommit).await?,
         }
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
@@ -268,13 +268,13 @@ impl CopyIn {
         self.input.finish();
         self.parse_rows(&mut session.transaction()).await?;
         self.store_rows(&mut session.transaction()).await?;
-        match std::mem::replace(&mut self.sink, Sink::Buffer) {
-            Sink::Bulk(writer) => staging::end_load(&mut session.transaction(), *writer).await?,
-            Sink::Insert(insert) => {
+        match std::mem::replace(&mut self.sink, CopyInSink::Buffer) {
+            CopyInSink::Bulk(writer) => staging::end_load(&mut session.transaction(), *writer).await?,
+            CopyInSink::Insert(insert) => {
                 gateway::thread::enter().await?;
                 self.count = insert.run(session)?;
             }
-            Sink::Undecided | Sink::Buffer | Sink::Refusal(_) => {}
+            CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
         if self.checks.is_empty() {
             return Ok(());
@@ -297,18 +297,18 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let copy = &copy.for_client(self.client_encoding());
-            let mut running = RunningStatement::with_tag(Tag::Fixed("COPY".to_owned()));
+            let mut running = RunningStatement::with_tag(CommandTag::Fixed("COPY".to_owned()));
             running.source = match copy.what.from {
-                true => self.copy_from(copy, single).await?,
-                false => Source::CopyOut(Box::new(self.copy_out(copy).await?)),
+                true => self.begin_copy_from(copy, single).await?,
+                false => RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
             };
-            running.single = single;
+            running.is_autocommit = single;
             Ok(running)
         })
     }
 
-    async fn copy_out(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
-        self.open(false)?;
+    async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
+        self.open_transaction(false)?;
         self.catalog.held().await?;
         let (text, table) = match &copy.what.table {
             None => (copy.what.query.clone(), None),
@@ -340,32 +340,32 @@ impl Session {
             query.formats = vec![Format::Binary];
         }
         let started = self.start_portal(&mut query, false).await.map_err(placed)?;
-        query.progress = Progress::Running(Box::new(started));
+        query.progress = PortalState::Running(Box::new(started));
         let fields = query.plan.fields.iter().flat_map(|fields| fields.iter());
         let columns = fields.map(|field| (field.name.clone(), field.column_type));
         let writer = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
         self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
-        Ok(CopyOut { query, writer, stage: Stage::Response, count: 0 })
+        Ok(CopyOut { query, writer, stage: CopyOutStage::Response, count: 0 })
     }
 
-    async fn copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<Source> {
+    async fn begin_copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<RowSource> {
         let Some(named) = &copy.what.table else { return Err(SqlError::internal("COPY FROM without a table")) };
         self.catalog.held().await?;
         let (table, snapshot) = resolve_and_lock_target(&mut self.transaction(), named, &copy.what.columns).await?;
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;
-        let now_us = self.open(false)?.now_us;
+        let now_us = self.open_transaction(false)?.now_us;
         let (target, settings) = (Target::new(Arc::clone(&table)), self.view().timed_settings());
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
         let inserts = stores_no_rows || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
         let refusal = copy_target::copy_refusal(&mut self.transaction(), &table, copy, &snapshot)?;
         let (mut input, sink) = match inserts {
             _ if let Some(error) = &refusal => {
-                (Input::of_values(&table, copy, &settings)?, Sink::Refusal(error.clone()))
+                (Input::of_values(&table, copy, &settings)?, CopyInSink::Refusal(error.clone()))
             }
             true => (
                 Input::of_values(&table, copy, &settings)?,
-                Sink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?)),
+                CopyInSink::Insert(Box::new(CopyInsert::new(&self.view(), &table, copy)?)),
             ),
             false => (
                 Input::new(target.clone(), copy, &settings, now_us)?,
@@ -382,7 +382,7 @@ impl Session {
         let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
         let space = &self.transaction.cumulative.spill;
         let checks =
-            if matches!(sink, Sink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
+            if matches!(sink, CopyInSink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
         self.copy_in = Some(Box::new(CopyIn {
             target,
             input,
@@ -392,19 +392,19 @@ impl Session {
             unstored_bytes: 0,
             is_announced: false,
             count: 0,
-            single,
+            is_autocommit: single,
             checks,
             settings,
         }));
         self.backend.begins_progress("COPY FROM", table.id, 0);
-        Ok(Source::CopyIn)
+        Ok(RowSource::CopyIn)
     }
 
     /// Handles CopyData from the client, after [`Step::CopyIn`]. An error ends the COPY; the caller must skip further
     /// data.
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
             copy.unstored_bytes += data.len();
             self.backend.progresses(0, data.len());
             copy.input.feed(data);
@@ -424,11 +424,11 @@ impl Session {
                 let error = self.snapshot().redacted(error);
                 // Discard the remaining statements of a Query message, and end its implicit transaction.
                 let simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
-                self.fail(copy.single);
+                self.abort_after_error(copy.is_autocommit);
                 if simple {
                     self.end_implicit();
                 }
-                if matches!(copy.sink, Sink::Refusal(_)) {
+                if matches!(copy.sink, CopyInSink::Refusal(_)) {
                     return Err(error);
                 }
                 // An error from writing a batch of rows cannot be attributed to an input line, so give the table's name
@@ -441,9 +441,9 @@ impl Session {
     /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
             let done = copy.finish(self).await;
-            let (count, single) = (copy.count, copy.single);
+            let (count, single) = (copy.count, copy.is_autocommit);
             self.end_copy_step(copy, done)?;
             self.copy_in = None;
             if single {
@@ -457,7 +457,7 @@ impl Session {
 
     /// Handles CopyFail from the client: ends the COPY with 57014.
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
-        let Some(copy) = self.copy_in.take() else { return Err(no_copy()) };
+        let Some(copy) = self.copy_in.take() else { return Err(no_copy_error()) };
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
         self.end_copy_step(copy, Err(error))
     }
@@ -467,7 +467,7 @@ impl Session {
 /// resolve the tables again.
 async fn try_lock_copy_tables(access: &mut TransactionAccess<'_>, tables: &[(u32, Mode)]) -> SqlResult<bool> {
     let snapshot = access.snapshot();
-    match access.transaction.enter_fence(tables, &snapshot, access.transaction.is_past(), access.catalog)? {
+    match access.transaction.try_fast_path_lock(tables, &snapshot, access.transaction.is_as_of(), access.catalog)? {
         FenceOutcome::Yes => Ok(true),
         FenceOutcome::Blocked(table, mode) => {
             access.snapshot_before_wait().await?;
@@ -510,15 +510,17 @@ async fn resolve_and_lock_target(
 
 /// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
 /// If that depends on the number of rows, the choice is postponed.
-async fn initial_sink(access: &mut TransactionAccess<'_>, target: &Target, single: bool) -> SqlResult<Sink> {
+async fn initial_sink(access: &mut TransactionAccess<'_>, target: &Target, single: bool) -> SqlResult<CopyInSink> {
     Ok(match staging::begin_load(access, &target.table, false).await? {
-        Some(writer) => Sink::Bulk(Box::new(writer)),
-        None if single && staging::can_bulk_load(&target.table, access.settings.actor().replica) => Sink::Undecided,
-        None => Sink::Buffer,
+        Some(writer) => CopyInSink::Bulk(Box::new(writer)),
+        None if single && staging::can_bulk_load(&target.table, access.settings.session_roles().replica) => {
+            CopyInSink::Undecided
+        }
+        None => CopyInSink::Buffer,
     })
 }
 
-async fn copy_buffer(
+async fn write_to_buffer(
     access: &mut TransactionAccess<'_>,
     target: &Target,
     rows: &[Vec<Datum>],
@@ -535,7 +537,7 @@ async fn copy_buffer(
     access.guard().run(target.insert(&txn, rows, options)).await
 }
 
-fn no_copy() -> SqlError {
+fn no_copy_error() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
 }
 

@@ -31,19 +31,19 @@ use crate::session::TransactionAccess;
 /// The minimum number of rows for a bulk load into an existing table. For fewer, its catalog change does not pay off.
 pub(crate) const MIN_ROWS: usize = 10_000;
 
-/// A bulk load into an existing empty table. The rows go into `successor`, a copy of the table under a new key prefix.
+/// A bulk load into an existing empty table. The rows go into `staging_copy`, its copy under a new key prefix.
 /// Dropping this value deletes them, unless the transaction has switched the table to that copy.
 pub struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
-    successor: Table,
+    staging_copy: Table,
     is_taken: bool,
 }
 
 impl Drop for StagedTable {
     fn drop(&mut self) {
         if !self.is_taken {
-            self.gateway.collect(vec![self.successor.storage_id]);
+            self.gateway.collect(vec![self.staging_copy.storage_id]);
         }
     }
 }
@@ -78,14 +78,14 @@ pub(crate) async fn begin_load(
         gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
         return Ok(Some(writer(table)));
     }
-    let staged = if may_stage && can_bulk_load(table, access.settings.actor().replica) {
-        stage(access.gateway, table).await?
+    let staged = if may_stage && can_bulk_load(table, access.settings.session_roles().replica) {
+        allocate_staging(access.gateway, table).await?
     } else {
         None
     };
     let open = access.open(false)?;
     open.staged = staged;
-    Ok(open.staged.as_ref().map(|staged| writer(&staged.successor)))
+    Ok(open.staged.as_ref().map(|staged| writer(&staged.staging_copy)))
 }
 
 /// Finishes a load, and makes its rows part of the open transaction.
@@ -101,17 +101,17 @@ pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, mut writer: Bul
 async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable) -> SqlResult<()> {
     let (gateway, table) = (Arc::clone(access.gateway), Arc::clone(&staged.table));
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
-    if is_blank(&gateway, &table).await? && lock_at_once(access, &table).await? {
+    if is_empty_and_unsplit(&gateway, &table).await? && try_lock_exclusive(access, &table).await? {
         let catalog = access.catalog.of(access.backend.database.id);
         let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
-        if is_unchanged && is_blank(&gateway, &table).await? {
+        if is_unchanged && is_empty_and_unsplit(&gateway, &table).await? {
             let mut pending = PendingDdl::new(&catalog);
-            pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
-            pending.fill(staged.successor.storage_id);
+            pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
+            pending.fill(staged.staging_copy.storage_id);
             let txn = access.locking_txn().await?;
             if let Some(recorder) = ChangeRecorder::of(&txn) {
                 // The noted rows have the successor's storage id, which a decoder ignores until it knows the table.
-                let tables = vec![Arc::clone(&staged.successor)];
+                let tables = vec![Arc::clone(&staged.staging_copy)];
                 recorder.note_from_start(&txn, Definitions { tables, ..Definitions::default() })?;
             }
             access.open(false)?.pending = Some(Arc::new(pending));
@@ -121,7 +121,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
         }
     }
     let txn = access.txn().await?;
-    let (from, to) = (Target::new(Arc::clone(&staged.successor)), Target::new(table));
+    let (from, to) = (Target::new(Arc::clone(&staged.staging_copy)), Target::new(table));
     let settings = &access.view().timed_settings();
     access
         .guard()
@@ -143,7 +143,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
         .await
 }
 
-async fn lock_at_once(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
+async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
     let lock_request = TableLockRequest { wait: false, ..access.settings.lock_request("the end of a bulk load") };
     match access.lock_table_by_id(table.id, &table.name, Mode::AccessExclusive, &lock_request).await {
         Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
@@ -153,7 +153,7 @@ async fn lock_at_once(access: &mut TransactionAccess<'_>, table: &Table) -> SqlR
 
 /// Returns whether the table has no rows, no old row versions and no region boundaries from SPLIT AT. Moving such a
 /// table to a new key prefix loses nothing.
-async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
+async fn is_empty_and_unsplit(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {
         if !gateway.client().is_blank(&range).await? {
@@ -165,8 +165,8 @@ async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
 
 /// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
 /// without even deleted rows.
-async fn stage(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<Option<StagedTable>> {
-    if !is_blank(gateway, table).await? {
+async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<Option<StagedTable>> {
+    if !is_empty_and_unsplit(gateway, table).await? {
         return Ok(None);
     }
     let mut successor = foreign_key::next(table);
@@ -176,7 +176,7 @@ async fn stage(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<Option<Staged
     Ok(Some(StagedTable {
         gateway: Arc::clone(gateway),
         table: Arc::clone(table),
-        successor: Arc::new(successor),
+        staging_copy: Arc::new(successor),
         is_taken: false,
     }))
 }

@@ -22,14 +22,14 @@ use table::{
     write::locking::{RowLocking, concurrent_change, moved_away},
 };
 
-use crate::session::{host::SessionHost, protocol::portal::HoldState, query::query_portal::QueryRows};
+use crate::session::{host::SessionHost, protocol::portal::HoldState, query::query_portal::ExecutorRowSource};
 
 fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(SqlState("24000"), format!("cursor \"{cursor}\" {problem}"))
 }
 
 /// Returns the error 24000 for a cursor that does not read `table` in a way that identifies its rows.
-fn not_scanned(table: &Table, cursor: &str, query: &Statement) -> SqlError {
+fn not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError {
     let name = &table.name;
     match query.query().row_marks.is_empty() {
         true => invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\"")),
@@ -39,7 +39,7 @@ fn not_scanned(table: &Table, cursor: &str, query: &Statement) -> SqlError {
 
 /// Returns the position among the cursor's tables of the one whose scan includes `target`. Fails with 24000 unless
 /// there is exactly one.
-fn place_of(target: &Table, cursor: &str, query: &Statement, catalog: &CatalogSnapshot) -> SqlResult<usize> {
+fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &CatalogSnapshot) -> SqlResult<usize> {
     let includes = |scanned: &CursorTable| match id_of(scanned.oid) {
         Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
         id => id == Some(target.id),
@@ -51,7 +51,7 @@ fn place_of(target: &Table, cursor: &str, query: &Statement, catalog: &CatalogSn
         [] if query.has_cursor_subquery() => {
             Err(SqlError::unsupported("WHERE CURRENT OF a cursor over a view or a subquery"))
         }
-        [] => Err(not_scanned(target, cursor, query)),
+        [] => Err(not_scanned_error(target, cursor, query)),
         _ => Err(invalid_state(cursor, format!("has multiple FOR UPDATE/SHARE references to table \"{name}\""))),
     }
 }
@@ -75,7 +75,7 @@ fn check_plan(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) 
     let (scanned, sorts) = (BTreeSet::from_iter(scans), query.query().row_marks.is_empty() && plan.root.has_sort());
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
         if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
-            return Err(not_scanned(member, cursor, query));
+            return Err(not_scanned_error(member, cursor, query));
         }
     }
     Ok(())
@@ -96,7 +96,7 @@ fn table_of(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<&Table> {
 /// position of the scanned table among those of the cursor.
 fn row_address<'c>(
     cursor: &str,
-    source: &QueryRows,
+    source: &ExecutorRowSource,
     place: usize,
     catalog: &'c CatalogSnapshot,
 ) -> SqlResult<(&'c Table, Vec<u8>)> {
@@ -115,7 +115,7 @@ fn row_address<'c>(
 
 /// Locks the row that `key` held at the snapshot `since`, and returns the key that it has now. That is empty if another
 /// transaction has deleted the row. Fails with 40001 if the statement of `txn` cannot see the row under its new key.
-async fn follow_row(
+async fn lock_latest_version(
     txn: &Txn,
     key: Bytes,
     since: Timestamp,
@@ -143,7 +143,7 @@ impl SessionHost<'_> {
         let (name, catalog) = (name.as_str(), self.function_catalog());
         let mut session = self.session.borrow_mut();
         let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
-        let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor(name))?;
+        let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
         if portal.hold == HoldState::Held {
             return Err(invalid_state(name, "is held from a previous transaction"));
         }
@@ -153,7 +153,7 @@ impl SessionHost<'_> {
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
         let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
         let (target, statement) = (table_of(*target, &catalog)?, source.query.statement());
-        let place = place_of(target, name, statement, &catalog)?;
+        let place = target_scan_index(target, name, statement, &catalog)?;
         check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, name, statement, plan)?;
         let (member, key) = row_address(name, &*source, place, &catalog)?;
         let mut key = source.rows.current_key.clone().unwrap_or(key);
@@ -177,7 +177,8 @@ impl SessionHost<'_> {
             || reader.is_unpublished(member.storage_id);
         if let Some(since) = of_cursor.read_ts_taken().filter(|_| has_key && !is_protected) {
             let mode = if deletes { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
-            key = self.guard.block_on(Box::pin(follow_row(txn, Bytes::from(key), since, &locking, mode)))??;
+            key =
+                self.guard.block_on(Box::pin(lock_latest_version(txn, Bytes::from(key), since, &locking, mode)))??;
             source.rows.current_key = Some(key.clone());
         }
         source.rows.is_deleted |= deletes;

@@ -23,17 +23,19 @@ use super::{
     RowBatch, Session, Step,
     protocol::{
         output::RowBuffer,
-        portal::{CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
+        portal::{
+            CommandTag, CursorOptions, HoldState, Portal, PortalState, PreparedStatement, RowSource, RunningStatement,
+        },
     },
-    query::{RunningQuery, query_portal::QueryRows},
+    query::{RunningQuery, query_portal::ExecutorRowSource},
 };
 use crate::{
     plan::{QueryStatement, StatementPlan},
-    session::host::tables::PreparedSource,
+    session::host::tables::PreparedInfo,
 };
 
 /// Returns error 34000 for an unknown cursor.
-pub(super) fn no_cursor(name: &str) -> SqlError {
+pub(super) fn no_cursor_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }
 
@@ -62,7 +64,7 @@ impl Session {
         let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
-        let named = Some(PreparedSource::new(&shown, true, &self.gateway));
+        let named = Some(PreparedInfo::new(&shown, true, &self.gateway));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll: cursor.scroll, is_binary: cursor.binary, is_pinned: false }),
             hold: if cursor.hold { HoldState::Declared } else { HoldState::No },
@@ -70,12 +72,12 @@ impl Session {
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(Arc::new(PreparedStatement { named, ..prepared }), params)
         };
-        portal.progress = Progress::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
+        portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
         if single {
             thread::block_on(self.hold_cursors())??;
         }
-        Ok(RunningStatement { single, ..RunningStatement::done("DECLARE CURSOR") })
+        Ok(RunningStatement { is_autocommit: single, ..RunningStatement::completed("DECLARE CURSOR") })
     }
 
     /// Opens a cursor for PL/pgSQL's OPEN. `scroll` is an explicit SCROLL or NO SCROLL. Fails with 42P03 if the name is
@@ -88,7 +90,7 @@ impl Session {
         cached_plan: &Cell<Option<Arc<StatementPlan>>>,
     ) -> SqlResult<()> {
         self.portals.check_new_name(&name)?;
-        running.fix_snapshot(self)?;
+        running.pin_snapshot(self)?;
         let query = Arc::clone(&running.query);
         let plan =
             match cached_plan.take().filter(|plan| plan.queries().iter().all(|planned| Arc::ptr_eq(planned, &query))) {
@@ -96,18 +98,18 @@ impl Session {
                 None => Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?),
             };
         cached_plan.set(Some(Arc::clone(&plan)));
-        let named = Some(PreparedSource::new(query.text(), true, &self.gateway));
+        let named = Some(PreparedInfo::new(query.text(), true, &self.gateway));
         let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
-        let mut source = QueryRows::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
+        let mut source = ExecutorRowSource::of_cursor(query, running, scroll, &self.transaction.cumulative.spill);
         if source.query.writes {
             source.materialize(self)?;
         }
         let running = RunningStatement {
-            source: Source::Query(Box::new(source)),
-            ..RunningStatement::new(self.settings.row_shape(&prepared.plan), Tag::Select)
+            source: RowSource::Query(Box::new(source)),
+            ..RunningStatement::new(self.settings.row_shape(&prepared.plan), CommandTag::Select)
         };
         let portal = Portal {
-            progress: Progress::Running(Box::new(running)),
+            progress: PortalState::Running(Box::new(running)),
             cursor: Some(CursorOptions { scroll, is_binary: false, is_pinned: false }),
             savepoints: self.transaction.savepoint_count(),
             ..Portal::new(prepared, Vec::new())
@@ -123,42 +125,42 @@ impl Session {
         name: &str,
         work: impl FnOnce(&mut Session, &mut Portal) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor(name))?;
-        if matches!(portal.progress, Progress::New) {
+        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_cursor_error(name))?;
+        if matches!(portal.progress, PortalState::New) {
             portal.is_paged = true;
-            portal.progress = Progress::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
+            portal.progress = PortalState::Running(Box::new(thread::block_on(self.start_portal(&mut portal, false))??));
         }
         let result = portal.check_runnable(&name).and_then(|()| work(self, &mut portal));
         if result.is_err() {
-            portal.progress = Progress::Failed;
+            portal.progress = PortalState::Failed;
         }
         self.portals.insert(name, portal);
         result
     }
 
     /// Runs a client's FETCH or MOVE. The rows of a FETCH are read later, as they are sent.
-    pub(super) fn fetch_from(&mut self, fetch: &Fetch) -> SqlResult<RunningStatement> {
+    pub(super) fn run_fetch(&mut self, fetch: &Fetch) -> SqlResult<RunningStatement> {
         self.with_portal(&fetch.name, |session, portal| {
             let mut left = match (portal.query_rows(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
-                    return Ok(RunningStatement::done(format!("MOVE {}", source.move_over(session, motion)?)));
+                    return Ok(RunningStatement::completed(format!("MOVE {}", source.run_move(session, motion)?)));
                 }
                 (Some(source), motion) => source.seek(session, motion)?,
                 (None, CursorMotion::By(count @ 1..)) => count,
                 (None, _) => return Err(forward_only()),
             };
             if !fetch.moves {
-                let source = Source::Cursor { name: fetch.name.clone(), left };
+                let source = RowSource::Cursor { name: fetch.name.clone(), left };
                 return Ok(RunningStatement {
                     source,
-                    ..RunningStatement::new(session.settings.row_shape(&portal.plan), Tag::Fetch)
+                    ..RunningStatement::new(session.settings.row_shape(&portal.plan), CommandTag::Fetch)
                 });
             }
             let mut count = 0;
             while left > 0 {
                 count += session.read_other_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
             }
-            Ok(RunningStatement::done(format!("MOVE {count}")))
+            Ok(RunningStatement::completed(format!("MOVE {count}")))
         })
     }
 
@@ -172,14 +174,14 @@ impl Session {
 
     /// Reads the next rows from a cursor into the output of the running FETCH.
     pub(super) fn advance_cursor(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
-        let Source::Cursor { name, left } = &mut running.source else { return Ok(()) };
+        let RowSource::Cursor { name, left } = &mut running.source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
             let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
             let mut buffer = RowBuffer::default();
             source.read_rows(session, left, &mut buffer)?;
-            session.client_rows(&source.query, buffer, &running.shape, formats).map(Some)
+            session.to_row_batch(&source.query, buffer, &running.shape, formats).map(Some)
         })?;
-        running.ready.extend(batch);
+        running.ready_batches.extend(batch);
         running.is_drained = *left == 0;
         Ok(())
     }
@@ -196,7 +198,7 @@ impl Session {
                 SqlError::unsupported("FETCH in a function from a portal that is no cursor over a query")
             })?;
             if !keeps_rows {
-                return source.move_over(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
+                return source.run_move(session, motion).map(|count| pg::host::RowBatch { values: Vec::new(), count });
             }
             if matches!(motion, CursorMotion::By(1)) {
                 source.read_ahead(session)?;
@@ -229,16 +231,16 @@ impl Session {
     /// savepoint. This affects cursors that lock rows ahead of their FETCH, or read a table that this transaction has
     /// created or rewritten.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
-        let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
+        let (catalog, pending) = (self.snapshot(), self.open_transaction(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
         let is_wanted = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
-        self.materialize_where(is_wanted, QueryRows::materialize).await
+        self.materialize_where(is_wanted, ExecutorRowSource::materialize).await
     }
 
     async fn materialize_where(
         &mut self,
         is_wanted: impl Fn(&Portal) -> bool,
-        materialize: fn(&mut QueryRows, &mut Session) -> SqlResult<()>,
+        materialize: fn(&mut ExecutorRowSource, &mut Session) -> SqlResult<()>,
     ) -> SqlResult<()> {
         // Search again after each cursor, because the functions in its query may have opened further cursors.
         loop {
@@ -253,10 +255,13 @@ impl Session {
     /// Before a commit, stores the remaining rows of each WITH HOLD cursor, and closes the other portals. An error
     /// rolls the transaction back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
-        if self.transaction.check().is_ok() && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared)
+        if self.transaction.check_not_failed().is_ok()
+            && self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared)
         {
             let is_wanted = |portal: &Portal| portal.hold == HoldState::Declared;
-            if let Err(error) = Box::pin(self.materialize_where(is_wanted, QueryRows::materialize_for_hold)).await {
+            if let Err(error) =
+                Box::pin(self.materialize_where(is_wanted, ExecutorRowSource::materialize_for_hold)).await
+            {
                 self.portals.close_unheld();
                 self.rollback();
                 return Err(error);

@@ -6,7 +6,7 @@
 use catalog::error::SqlResult;
 use pg::host::is_about_row;
 
-use crate::session::{Session, query::query_portal::QueryRows};
+use crate::session::{Session, query::query_portal::ExecutorRowSource};
 
 /// The number of rows that a cursor returns before it reads ahead. A further row can be costly to find, and many
 /// functions want only the first few.
@@ -14,11 +14,11 @@ const UNBATCHED_ROWS: u64 = 16;
 /// The most rows that a cursor computes at a time.
 const BATCH_ROWS: u64 = 128;
 
-impl QueryRows {
+impl ExecutorRowSource {
     /// Stores further rows of a cursor that has passed all its stored ones, if its query allows that. The error of such
     /// a row is raised when the cursor reaches it.
     pub(crate) fn read_ahead(&mut self, session: &mut Session) -> SqlResult<()> {
-        let QueryRows { query, running: Some(running), rows, .. } = self else { return Ok(()) };
+        let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         if rows.position() < UNBATCHED_ROWS
             || rows.position() != rows.count()
             || !*running.may_read_ahead.get_or_insert_with(|| query.statement().is_function_of_snapshot())

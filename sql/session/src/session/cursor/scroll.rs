@@ -1,7 +1,7 @@
 //! The rows that a portal has read from its query, and its position among them.
 //!
 //! ```text
-//!   rows of the query, in order   discarded (`forgotten`) │ stored (`older`, `newer`) │ not computed yet
+//!   rows of the query, in order   `discarded_count` │ stored (`older_rows`, `newer_rows`) │ not computed yet
 //!   position: a row's number, from 1; 0 before the first row, and the row count plus one after the last
 //! ```
 //!
@@ -23,13 +23,13 @@ pub(crate) struct CursorRows {
     scroll: Option<bool>,
     /// Whether going back would call a volatile function again in PostgreSQL, which the stored rows cannot reflect.
     repeats_volatile_calls: bool,
-    forgotten: u64,
-    older: RowStore,
-    newer: RowStore,
+    discarded_count: u64,
+    older_rows: RowStore,
+    newer_rows: RowStore,
     newer_bytes: usize,
     position: u64,
     /// The hidden columns of the row that was read last, which identify it for WHERE CURRENT OF.
-    address: Vec<Value>,
+    row_address: Vec<Value>,
     /// Whether DELETE … WHERE CURRENT OF has run on that row.
     pub is_deleted: bool,
     /// The storage key that WHERE CURRENT OF has found for that row, after other transactions' changes. It is empty if
@@ -42,12 +42,12 @@ impl CursorRows {
         CursorRows {
             scroll,
             repeats_volatile_calls: false,
-            forgotten: 0,
-            older: RowStore::new(space),
-            newer: RowStore::new(space),
+            discarded_count: 0,
+            older_rows: RowStore::new(space),
+            newer_rows: RowStore::new(space),
             newer_bytes: 0,
             position: 0,
-            address: Vec::new(),
+            row_address: Vec::new(),
             is_deleted: false,
             current_key: None,
         }
@@ -73,9 +73,9 @@ impl CursorRows {
 
     /// Follows a step of a reversible executor, which has found a row or else has left the result.
     pub fn follow(&mut self, direction: Direction, is_on_row: bool) {
-        (self.position, self.forgotten) = match (direction, is_on_row) {
+        (self.position, self.discarded_count) = match (direction, is_on_row) {
             (Direction::Forward, true) => (self.position + 1, self.position + 1),
-            (Direction::Forward, false) => (self.forgotten + 1, self.forgotten),
+            (Direction::Forward, false) => (self.discarded_count + 1, self.discarded_count),
             // A volatile condition may pass more rows on the way back.
             (Direction::Backward, true) => (self.position.max(2) - 1, self.position.max(2) - 1),
             (Direction::Backward, false) => (0, 0),
@@ -93,18 +93,18 @@ impl CursorRows {
 
     /// Returns the number of rows that the query has produced so far.
     pub fn count(&self) -> u64 {
-        self.forgotten + (self.older.len() + self.newer.len()) as u64
+        self.discarded_count + (self.older_rows.len() + self.newer_rows.len()) as u64
     }
 
     /// Returns the hidden columns of the current row; `None` before the first row and after the last.
     pub fn address(&self) -> Option<&[Value]> {
-        (1..=self.count()).contains(&self.position).then_some(&self.address[..])
+        (1..=self.count()).contains(&self.position).then_some(&self.row_address[..])
     }
 
     /// Records the hidden columns of the row that the cursor has moved to.
     pub fn set_address(&mut self, address: impl Iterator<Item = Value>) {
-        self.address.clear();
-        self.address.extend(address);
+        self.row_address.clear();
+        self.row_address.extend(address);
         (self.is_deleted, self.current_key) = (false, None);
     }
 
@@ -114,14 +114,14 @@ impl CursorRows {
 
     /// Stores the query's next row for later.
     pub fn store<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
-        self.newer.push(row.inspect(|value| self.newer_bytes += size_of::<Value>() + value_bytes(value)))
+        self.newer_rows.push(row.inspect(|value| self.newer_bytes += size_of::<Value>() + value_bytes(value)))
     }
 
     /// Advances the cursor to a row that the query has just produced. Stores the row if the cursor may move backward.
     pub fn pass<'a>(&mut self, row: impl Iterator<Item = &'a Value>) -> SqlResult<()> {
         self.position += 1;
         if !self.is_scrollable() {
-            self.forgotten += 1;
+            self.discarded_count += 1;
             return Ok(());
         }
         self.discard_passed();
@@ -131,12 +131,12 @@ impl CursorRows {
     /// Frees the stored rows to which the cursor need not go back. It must have reached the last of them.
     pub fn discard_passed(&mut self) {
         if !self.is_scrollable() {
-            (self.forgotten, self.newer_bytes) = (self.count(), 0);
-            self.newer.clear();
+            (self.discarded_count, self.newer_bytes) = (self.count(), 0);
+            self.newer_rows.clear();
         } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
-            (self.forgotten, self.newer_bytes) = (self.forgotten + self.older.len() as u64, 0);
-            self.older.clear();
-            std::mem::swap(&mut self.older, &mut self.newer);
+            (self.discarded_count, self.newer_bytes) = (self.discarded_count + self.older_rows.len() as u64, 0);
+            self.older_rows.clear();
+            std::mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }
     }
 
@@ -150,7 +150,9 @@ impl CursorRows {
             let hint = "Declare the function STABLE, or put the query into a MATERIALIZED query of WITH.";
             return Err(SqlError::unsupported(feature).with_hint(hint));
         }
-        if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
+        if position < self.position
+            && (!self.is_scrollable() || (self.discarded_count > 0 && position <= self.discarded_count))
+        {
             return Err(forward_only());
         }
         self.position = position;
@@ -160,10 +162,10 @@ impl CursorRows {
     /// Reads the stored row at the current position into `row`. Returns `false` before the first row and after the
     /// last.
     pub fn current(&mut self, row: &mut Vec<Value>) -> SqlResult<bool> {
-        let Some(index) = self.position.checked_sub(self.forgotten + 1) else { return Ok(false) };
-        match (index as usize).checked_sub(self.older.len()) {
-            Some(index) => self.newer.get(index, row),
-            None => self.older.get(index as usize, row),
+        let Some(index) = self.position.checked_sub(self.discarded_count + 1) else { return Ok(false) };
+        match (index as usize).checked_sub(self.older_rows.len()) {
+            Some(index) => self.newer_rows.get(index, row),
+            None => self.older_rows.get(index as usize, row),
         }
     }
 }
@@ -207,7 +209,7 @@ mod tests {
     fn a_forward_cursor_keeps_only_what_it_has_not_passed() {
         let mut rows = cursor(Some(false));
         rows.store([Value::Int4(41)].iter()).unwrap();
-        assert_eq!((rows.newer.len(), number_at(&mut rows, 41).unwrap()), (1, Some(41)));
+        assert_eq!((rows.newer_rows.len(), number_at(&mut rows, 41).unwrap()), (1, Some(41)));
         assert_eq!(number_at(&mut rows, 40).unwrap_err().sqlstate, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
     }
 }

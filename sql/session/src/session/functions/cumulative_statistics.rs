@@ -32,7 +32,7 @@ struct StatisticsSnapshot {
     totals: Totals,
     /// The table statistics that ANALYZE has collected, by the table's storage id (its key prefix).
     summaries: BTreeMap<u32, Summary>,
-    sessions: BTreeMap<u32, i32>,
+    session_counts: BTreeMap<u32, i32>,
     /// When the snapshot was taken, in microseconds since 1970.
     taken_us: u64,
 }
@@ -43,7 +43,7 @@ pub(crate) struct CumulativeStatistics {
     /// The node's working memory, with its temporary files counted for the session's database.
     pub spill: SpillSpace,
     /// For each running call of a tracked function: its start, and the time spent in the tracked calls within it.
-    calls: Vec<(kv::Instant, Duration)>,
+    running_calls: Vec<(kv::Instant, Duration)>,
     /// The snapshot of the running statement. Under `stats_fetch_consistency = snapshot` it lasts for the transaction.
     snapshot: Option<Arc<StatisticsSnapshot>>,
     /// The values that the transaction has read under `stats_fetch_consistency = cache`, by oid and function.
@@ -55,11 +55,18 @@ pub(crate) struct CumulativeStatistics {
 impl CumulativeStatistics {
     pub fn new(counters: SessionCounters, spill: SpillSpace) -> Self {
         let (calls, snapshot, values, consistency) = Default::default();
-        CumulativeStatistics { counters: Arc::new(counters), spill, calls, snapshot, values, consistency }
+        CumulativeStatistics {
+            counters: Arc::new(counters),
+            spill,
+            running_calls: calls,
+            snapshot,
+            values,
+            consistency,
+        }
     }
 
     pub fn begin_statement(&mut self) {
-        self.calls.clear();
+        self.running_calls.clear();
         if self.consistency != "snapshot" {
             self.snapshot = None;
         }
@@ -78,22 +85,22 @@ impl CumulativeStatistics {
 
     /// Starts to time the call of a user's function if `track_functions` says so, and returns whether it does.
     pub(crate) fn begin_tracked_call(&mut self, is_sql: bool, settings: &Settings, gateway: &Gateway) -> bool {
-        let is_tracked = match settings.typed.track_functions {
+        let is_tracked = match settings.parsed.track_functions {
             TrackFunctions::None => false,
             TrackFunctions::Procedural => !is_sql,
             TrackFunctions::All => true,
         };
         if is_tracked {
-            self.calls.push((gateway.config().clock.now(), Duration::ZERO));
+            self.running_calls.push((gateway.config().clock.now(), Duration::ZERO));
         }
         is_tracked
     }
 
     /// Ends the innermost tracked call. It is counted for the oid `function`, which is `None` if the call has failed.
     pub(crate) fn end_tracked_call(&mut self, function: Option<u32>, gateway: &Gateway) {
-        let (Some((started, within)), Some(oid)) = (self.calls.pop(), function) else { return };
+        let (Some((started, within)), Some(oid)) = (self.running_calls.pop(), function) else { return };
         let time = gateway.config().clock.now().since(started);
-        if let Some((_, of_caller)) = self.calls.last_mut() {
+        if let Some((_, of_caller)) = self.running_calls.last_mut() {
             *of_caller += time;
         }
         self.counters.add(Counter::Calls, oid, 1);
@@ -175,7 +182,7 @@ pub(super) struct StatisticsFunctions<'a> {
     /// The current value of `stats_fetch_consistency`.
     consistency: &'a str,
     gateway: &'a Gateway,
-    leased: &'a LeasedCatalog,
+    leased_catalog: &'a LeasedCatalog,
     catalog: Arc<CatalogSnapshot>,
     database: u32,
 }
@@ -200,17 +207,18 @@ impl StatisticsFunctions<'_> {
             *sessions.entry(oids::database(session.database_id)).or_default() += 1;
         }
         let (totals, summaries) = (Totals::fetch(&client).await?, statistics::summaries(&client).await?);
-        let snapshot = StatisticsSnapshot { totals, summaries, sessions, taken_us: self.gateway.now_us() };
+        let snapshot =
+            StatisticsSnapshot { totals, summaries, session_counts: sessions, taken_us: self.gateway.now_us() };
         Ok(Arc::clone(self.consistent_statistics().snapshot.insert(Arc::new(snapshot))))
     }
 
     /// Returns whether the object `oid` has statistics. One that the open transaction has dropped still has them.
     fn has_statistics(&self, oid: u32) -> bool {
-        object_exists(&self.catalog, oid) || object_exists(&self.leased.of(self.database), oid)
+        object_exists(&self.catalog, oid) || object_exists(&self.leased_catalog.of(self.database), oid)
     }
 
     /// Evaluates the function `pg_stat_get_<what>`. Returns NULL for a statistic that is not tracked.
-    pub(crate) async fn statistic(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn eval_stat_get(&mut self, what: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let oid = match arguments {
             _ if what == "subscription_stats" => {
                 let error = SqlError::unsupported("the function pg_stat_get_subscription_stats");
@@ -267,13 +275,13 @@ impl StatisticsFunctions<'_> {
             "db_stat_reset_time" => time(snapshot.totals.get(Counter::ResetTime, oid)),
             // Conflicts with recovery occur only on a standby server.
             "db_conflict_all" => Datum::Int8(0),
-            "db_numbackends" => Datum::Int4(snapshot.sessions.get(&oid).copied().unwrap_or(0)),
+            "db_numbackends" => Datum::Int4(snapshot.session_counts.get(&oid).copied().unwrap_or(0)),
             _ => Datum::Null,
         }
     }
 
     /// Implements `pg_stat_have_stats(kind, database, object)`. Fails with 22023 for an unknown kind.
-    pub(crate) async fn have_statistics(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
+    pub(crate) async fn pg_stat_have_stats(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
         if !self.catalog.is_superuser() {
             return Err(denied("permission denied for function pg_stat_have_stats"));
         }
@@ -283,11 +291,13 @@ impl StatisticsFunctions<'_> {
         Ok(Datum::Bool(match kind.as_str().to_lowercase().as_str() {
             "database" => object == 0 && self.has_statistics(database),
             "relation" => is_here && pg::oids::table_of(object).is_some() && self.has_statistics(object),
-            "function" => is_here && !self.statistic("function_calls", &[Datum::Oid(object)]).await?.is_null(),
+            "function" => is_here && !self.eval_stat_get("function_calls", &[Datum::Oid(object)]).await?.is_null(),
             "replslot" => false,
-            "subscription" => {
-                self.leased.current().subscriptions().any(|(subscription, _)| oids::view(subscription.id) == object)
-            }
+            "subscription" => self
+                .leased_catalog
+                .current()
+                .subscriptions()
+                .any(|(subscription, _)| oids::view(subscription.id) == object),
             server_kind if SERVER_KINDS.contains(&server_kind) => true,
             _ => {
                 let message = format!("invalid statistics kind: \"{}\"", kind.as_str());
@@ -327,7 +337,7 @@ impl TransactionAccess<'_> {
             cumulative: &mut self.transaction.cumulative,
             consistency: self.settings.show(FETCH_CONSISTENCY).unwrap_or_default(),
             gateway: self.gateway,
-            leased: self.catalog,
+            leased_catalog: self.catalog,
             database: self.backend.database.id,
         }
     }

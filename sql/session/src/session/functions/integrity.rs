@@ -64,7 +64,7 @@ impl Session {
     }
 
     async fn check_table(&mut self, oid: u32) -> SqlResult<Vec<Fault>> {
-        if self.transaction.is_past() {
+        if self.transaction.is_as_of() {
             return Err(SqlError::unsupported(format!("{FUNCTION} AS OF SYSTEM TIME")));
         }
         loop {
@@ -99,7 +99,7 @@ impl Session {
         };
         for table in tables {
             self.begin_statement(FUNCTION)?;
-            self.open(false)?;
+            self.open_transaction(false)?;
             let faults = self.check_table(oids::of(table.id)).await;
             self.rollback();
             if faults.is_err() && self.snapshot().by_id(table.id).is_none() {
@@ -130,7 +130,7 @@ impl SqlNode {
             };
             let mut response = CheckTablesResponse::default();
             for database in databases {
-                self.administrator(&database)?.check_database(&request.table, &mut response).boxed().await?;
+                self.superuser_session(&database)?.check_database(&request.table, &mut response).boxed().await?;
             }
             Ok(response)
         })

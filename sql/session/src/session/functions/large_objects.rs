@@ -29,7 +29,7 @@ const OID_ATTEMPTS: u32 = 60;
 
 /// An open large object.
 #[derive(Clone)]
-struct Descriptor {
+struct LargeObjectDescriptor {
     oid: u32,
     position: u64,
     /// The snapshot of `lo_open`, at which a read-only descriptor reads. `None` for a writable descriptor.
@@ -40,7 +40,7 @@ struct Descriptor {
 
 /// The large objects that a transaction has open, by the numbers of their descriptors.
 #[derive(Default)]
-pub struct Descriptors(Vec<Option<Descriptor>>);
+pub struct Descriptors(Vec<Option<LargeObjectDescriptor>>);
 
 impl Descriptors {
     /// Closes the descriptors that were opened after the savepoint at this position.
@@ -53,7 +53,7 @@ impl Descriptors {
         self.0.iter_mut().flatten().for_each(|open| open.savepoints = open.savepoints.min(savepoint));
     }
 
-    fn get(&mut self, number: i64) -> SqlResult<&mut Descriptor> {
+    fn get(&mut self, number: i64) -> SqlResult<&mut LargeObjectDescriptor> {
         let found = usize::try_from(number).ok().and_then(|at| self.0.get_mut(at)?.as_mut());
         found.ok_or_else(|| {
             SqlError::new(SqlState::UNDEFINED_OBJECT, format!("invalid large-object descriptor: {number}"))
@@ -61,7 +61,7 @@ impl Descriptors {
     }
 
     /// Stores a descriptor under the lowest free number, and returns that number.
-    fn add(&mut self, descriptor: Descriptor) -> SqlResult<i32> {
+    fn add(&mut self, descriptor: LargeObjectDescriptor) -> SqlResult<i32> {
         let at = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());
         if at == MAX_DESCRIPTORS {
             let message = format!("a transaction can have at most {MAX_DESCRIPTORS} open large objects");
@@ -74,18 +74,18 @@ impl Descriptors {
 }
 
 /// Returns whether a built-in function that has reached the session is about large objects.
-pub(crate) fn is_function(name: &str) -> bool {
+pub(crate) fn is_lo_function(name: &str) -> bool {
     name.starts_with("lo_") || matches!(name, "loread" | "lowrite" | "obj_description")
 }
 
-fn invalid(message: String) -> SqlError {
+fn invalid_argument(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
 /// Validates a position in an object. `what` names it in the error.
-fn position(target: i64, what: &str) -> SqlResult<u64> {
+fn check_position(target: i64, what: &str) -> SqlResult<u64> {
     let valid = u64::try_from(target).ok().filter(|target| *target <= MAX_BYTES);
-    valid.ok_or_else(|| invalid(format!("invalid large object {what} target: {target}")))
+    valid.ok_or_else(|| invalid_argument(format!("invalid large object {what} target: {target}")))
 }
 
 /// Returns a position as the result of the function `name`. Only the functions that end in 64 return a `bigint`.
@@ -101,12 +101,12 @@ fn position_result(name: &str, number: i64, position: u64) -> SqlResult<Datum> {
 }
 
 /// Returns the oid in the name of a large object.
-fn oid_of(name: &ObjectName) -> SqlResult<u32> {
+fn parse_oid(name: &ObjectName) -> SqlResult<u32> {
     let ObjectName::Plain(number) = name else { return Err(SqlError::internal("a large object has no oid")) };
     number.parse().map_err(|_| SqlError::invalid_input("oid", number))
 }
 
-/// Evaluates a function for which [`is_function`] holds. No argument is NULL.
+/// Evaluates a function for which [`is_lo_function`] holds. No argument is NULL.
 pub(crate) async fn large_object_function(
     access: &mut TransactionAccess<'_>,
     name: &str,
@@ -131,19 +131,26 @@ pub(crate) async fn large_object_function(
         }
         "lo_get" => {
             let length = if arguments.len() > 1 { number(2) } else { i64::MAX };
-            let length = u64::try_from(length).map_err(|_| invalid("requested length cannot be negative".into()))?;
+            let length =
+                u64::try_from(length).map_err(|_| invalid_argument("requested length cannot be negative".into()))?;
             let objects = current_large_objects(access).await?;
             let metadata = permitted_metadata(access, &objects, oid, acl::SELECT).await?;
-            let data =
-                read_large_object(&access.guard(), &objects, oid, &metadata, position(number(1), "seek")?, length)
-                    .await?;
+            let data = read_large_object(
+                &access.guard(),
+                &objects,
+                oid,
+                &metadata,
+                check_position(number(1), "seek")?,
+                length,
+            )
+            .await?;
             Ok(Datum::Bytea(data.into()))
         }
         "lo_put" => {
             access.admit_write("lo_put()", false)?;
             let objects = lock_large_object(access, oid).await?;
             let metadata = permitted_metadata(access, &objects, oid, acl::SELECT | acl::UPDATE).await?;
-            write(&objects, oid, metadata, position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
+            write(&objects, oid, metadata, check_position(number(1), "seek")?, data).await.map(|()| Datum::text(""))
         }
         "lo_open" => open_large_object(access, oid, number(1)).await,
         "lo_close" => {
@@ -157,7 +164,10 @@ pub(crate) async fn large_object_function(
         "lowrite" => write_descriptor(access, first, data).await,
         "lo_truncate" | "lo_truncate64" => {
             let (objects, open, metadata) = lock_writable_descriptor(access, "lo_truncate()", first).await?;
-            objects.truncate(open.oid, metadata, position(number(1), "truncation")?).await.map(|()| Datum::Int4(0))
+            objects
+                .truncate(open.oid, metadata, check_position(number(1), "truncation")?)
+                .await
+                .map(|()| Datum::Int4(0))
         }
         _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
             .with_hint("Use psql's \\lo_import and \\lo_export.")),
@@ -199,7 +209,7 @@ async fn permitted_metadata(
 }
 
 /// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
-async fn lock_owned(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
+async fn lock_as_owner(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
     let objects = lock_large_object(access, oid).await?;
     let (metadata, catalog) = (objects.metadata(oid).await?.ok_or_else(|| missing(oid))?, access.snapshot());
     match catalog.acts_as(catalog.user(), metadata.owner) {
@@ -246,7 +256,7 @@ async fn create_large_object(
 async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<()> {
     let objects = match access.settings.is_on("lo_compat_privileges") {
         true => lock_large_object(access, oid).await?,
-        false => lock_owned(access, oid).await?.0,
+        false => lock_as_owner(access, oid).await?.0,
     };
     objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     objects.delete(oid).await?;
@@ -259,13 +269,13 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     if writes {
         access.admit_write("lo_open(INV_WRITE)", false)?;
     } else if flags & INV_READ == 0 {
-        return Err(invalid(format!("invalid flags for opening a large object: {flags}")));
+        return Err(invalid_argument(format!("invalid flags for opening a large object: {flags}")));
     }
     let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
     permitted_metadata(access, &objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
     let open = access.open(false)?;
     let (snapshot, savepoints) = ((!writes).then_some(objects), open.savepoints.len());
-    open.large_objects.add(Descriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
+    open.large_objects.add(LargeObjectDescriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
 }
 
 /// Implements `loread(number, amount)` and `lo_lseek(number, amount, whence)`.
@@ -285,8 +295,8 @@ async fn read_or_seek(
         (open.position + data.len() as u64, Ok(Datum::Bytea(data.into())))
     } else {
         let origin = usize::try_from(whence).ok().and_then(|at| [0, open.position, metadata.length].get(at).copied());
-        let origin = origin.ok_or_else(|| invalid(format!("invalid whence setting: {whence}")))?;
-        let target = position(origin.cast_signed().wrapping_add(amount), "seek")?;
+        let origin = origin.ok_or_else(|| invalid_argument(format!("invalid whence setting: {whence}")))?;
+        let target = check_position(origin.cast_signed().wrapping_add(amount), "seek")?;
         (target, position_result(name, number, target))
     };
     access.open(false)?.large_objects.get(number)?.position = next;
@@ -298,7 +308,7 @@ async fn lock_writable_descriptor(
     access: &mut TransactionAccess<'_>,
     command: &'static str,
     number: i64,
-) -> SqlResult<(LargeObjects, Descriptor, Metadata)> {
+) -> SqlResult<(LargeObjects, LargeObjectDescriptor, Metadata)> {
     access.admit_write(command, false)?;
     let open = access.open(false)?.large_objects.get(number)?.clone();
     if open.snapshot.is_some() {
@@ -323,8 +333,8 @@ pub(crate) async fn comment_on_large_object(
     name: &ObjectName,
     text: &str,
 ) -> SqlResult<()> {
-    let oid = oid_of(name)?;
-    let (objects, metadata) = lock_owned(access, oid).await?;
+    let oid = parse_oid(name)?;
+    let (objects, metadata) = lock_as_owner(access, oid).await?;
     objects.set_comment(oid, &metadata, text).await
 }
 
@@ -338,7 +348,7 @@ pub(crate) async fn change_large_object_access(
     match change {
         AccessChange::Acl(change, names) if change.class == Class::LargeObject => {
             for name in names {
-                let oid = oid_of(name)?;
+                let oid = parse_oid(name)?;
                 let objects = lock_large_object(access, oid).await?;
                 let mut metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
                 access.outbox.add_notices(grant::on_large_object(&catalog, change, oid, &mut metadata)?);
@@ -347,8 +357,8 @@ pub(crate) async fn change_large_object_access(
             Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))
         }
         AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
-            let (oid, to) = (oid_of(name)?, roles::resolve(&catalog, to)?);
-            let (objects, mut metadata) = lock_owned(access, oid).await?;
+            let (oid, to) = (parse_oid(name)?, roles::resolve(&catalog, to)?);
+            let (objects, mut metadata) = lock_as_owner(access, oid).await?;
             catalog.check_member(to)?;
             metadata.transfer(to);
             objects.put(oid, &metadata).await.map(|()| Some(Class::LargeObject.alter_tag()))
@@ -426,7 +436,7 @@ pub(crate) async fn check_roles_without_large_objects(
 /// Writes to a locked object. Fails with 22023 if it would grow beyond the maximum length.
 async fn write(objects: &LargeObjects, oid: u32, metadata: Metadata, offset: u64, data: &[u8]) -> SqlResult<()> {
     if offset + data.len() as u64 > MAX_BYTES {
-        return Err(invalid(format!("invalid large object write request size: {}", data.len())));
+        return Err(invalid_argument(format!("invalid large object write request size: {}", data.len())));
     }
     objects.write(oid, metadata, offset, data).await
 }

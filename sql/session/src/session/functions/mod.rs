@@ -52,27 +52,27 @@ fn void() -> Datum {
     Datum::text("")
 }
 
-fn text(arguments: &[Datum], at: usize) -> Option<&str> {
+fn text_argument(arguments: &[Datum], at: usize) -> Option<&str> {
     match arguments.get(at) {
         Some(Datum::Text(text)) => Some(text.as_str()),
         _ => None,
     }
 }
 
-fn is_true(arguments: &[Datum], at: usize) -> bool {
+fn is_argument_true(arguments: &[Datum], at: usize) -> bool {
     matches!(arguments.get(at), Some(Datum::Bool(true)))
 }
 
 impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
     pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
-        let is_transactional_message = name == "pg_logical_emit_message" && is_true(arguments, 0);
+        let is_transactional_message = name == "pg_logical_emit_message" && is_argument_true(arguments, 0);
         if !is_repeatable_function(name) && !is_transactional_message {
             self.transaction.note_lasting_effect();
         }
         match name {
             "pg_notify" => {
-                let argument = |at: usize| text(arguments, at).unwrap_or_default();
+                let argument = |at: usize| text_argument(arguments, at).unwrap_or_default();
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void())
             }
@@ -80,7 +80,9 @@ impl Session {
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void())
             }
-            _ if slots::is_function(name) => Box::pin(self.transaction().slots().slot_function(name, arguments)).await,
+            _ if slots::is_slot_function(name) => {
+                Box::pin(self.transaction().slot_access().slot_function(name, arguments)).await
+            }
             _ if arguments.iter().any(Datum::is_null) => Ok(Datum::Null),
             pg::check_table::NAME => Box::pin(self.call_check_table(&arguments[0])).await,
             _ => call_strict_function(&mut self.transaction(), name, arguments).await,
@@ -97,7 +99,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "current_query" => Ok(Datum::text(access.backend.current_query())),
         "current_setting" => current_setting(&access.view(), arguments),
         "setseed" if let [Datum::Float8(seed)] = arguments => access.transaction.set_seed(*seed).map(|()| void()),
-        "pg_client_encoding" => Ok(Datum::text(access.settings.typed.client_encoding.name())),
+        "pg_client_encoding" => Ok(Datum::text(access.settings.parsed.client_encoding.name())),
         "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
         // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
         "pg_reload_conf" => match access.snapshot().is_superuser() {
@@ -122,21 +124,21 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         }
         "pg_logical_emit_message" => Box::pin(emit_message(access, arguments)).await,
         "pg_export_snapshot" => access.export_snapshot().await.map(Datum::text),
-        _ if large_objects::is_function(name) => {
+        _ if large_objects::is_lo_function(name) => {
             Box::pin(large_objects::large_object_function(access, name, arguments)).await
         }
         _ if name.starts_with("pg_stat_reset") || name == "pg_stat_statements_reset" => {
             access.statistics_functions().reset_statistics(name, arguments).await.map(|()| void())
         }
         _ if let Some(what) = name.strip_prefix("pg_stat_get_") => {
-            access.statistics_functions().statistic(what, arguments).await
+            access.statistics_functions().eval_stat_get(what, arguments).await
         }
-        "pg_stat_have_stats" => Box::pin(access.statistics_functions().have_statistics(arguments)).await,
+        "pg_stat_have_stats" => Box::pin(access.statistics_functions().pg_stat_have_stats(arguments)).await,
         "pg_stat_clear_snapshot" => {
             access.transaction.cumulative.clear_snapshot();
             Ok(void())
         }
-        "pg_settings_get_flags" => setting_flags(access.settings, text(arguments, 0).unwrap_or_default()),
+        "pg_settings_get_flags" => setting_flags(access.settings, text_argument(arguments, 0).unwrap_or_default()),
         "pg_postmaster_start_time" | "pg_conf_load_time" => Ok(Datum::TimestampTz(access.gateway.started_us() as i64)),
         "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if access.backend.xid() == 0 => Ok(Datum::Null),
         "txid_status" | "pg_xact_status" => xid::xid_status(access.gateway, &arguments[0]).await,
@@ -147,12 +149,12 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "txid_current_snapshot" => xid::xid_snapshot(access, xid::TXID_SNAPSHOT).await,
         "pg_current_snapshot" => xid::xid_snapshot(access, xid::PG_SNAPSHOT).await,
         _ if name.ends_with("_size") => {
-            sizes::size(access.gateway, &access.snapshot(), access.catalog, name, arguments).await
+            sizes::eval_size_function(access.gateway, &access.snapshot(), access.catalog, name, arguments).await
         }
         "pg_sequence_last_value" => sequence_last_value(access, &arguments[0]).await,
-        _ => match AdvisoryCall::named(name) {
+        _ => match AdvisoryCall::from_name(name) {
             Some(locking) => {
-                access.backend.advisory.set_timeout(access.settings.typed.lock_timeout);
+                access.backend.advisory.set_timeout(access.settings.parsed.lock_timeout);
                 locking.run(access.backend, arguments).await
             }
             None => Err(SqlError::unsupported(format!("the function {name}"))),
@@ -212,22 +214,22 @@ async fn sequence_last_value(access: &mut TransactionAccess<'_>, oid: &Datum) ->
 }
 
 fn current_setting(view: &SessionView<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
-    let name = text(arguments, 0).unwrap_or_default();
+    let name = text_argument(arguments, 0).unwrap_or_default();
     let with_modes = is_transaction_mode(name).then(|| view.settings_with_modes()).transpose()?;
     match with_modes.as_ref().unwrap_or(view.settings).show(name) {
         Ok(value) => Ok(Datum::text(value)),
-        Err(error) if is_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
+        Err(error) if is_argument_true(arguments, 1) && error.sqlstate == SqlState::UNDEFINED_OBJECT => Ok(Datum::Null),
         Err(error) => Err(error),
     }
 }
 
 /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
 fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
-    let name = text(arguments, 0)
+    let name = text_argument(arguments, 0)
         .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
-    match text(arguments, 1) {
+    match text_argument(arguments, 1) {
         Some(value) if is_transaction_mode(name) => editor.transaction().set_transaction_mode(name, value, true)?,
-        value => editor.assign_setting(name, value, is_true(arguments, 2))?,
+        value => editor.assign_setting(name, value, is_argument_true(arguments, 2))?,
     }
     current_setting(&editor.view(), &arguments[..1])
 }
@@ -235,12 +237,12 @@ fn set_config(editor: &mut SettingsEditor<'_>, arguments: &[Datum]) -> SqlResult
 /// The operation and mode of an advisory lock function.
 #[derive(Clone, Copy)]
 struct AdvisoryCall {
-    kind: Kind,
+    kind: AdvisoryOperation,
     shared: bool,
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum AdvisoryOperation {
     /// A `pg_advisory_lock*` or `pg_advisory_xact_lock*` function: waits for the lock, and returns void.
     Lock(Scope),
     /// A `pg_try_advisory_*` function: does not wait, and returns whether it got the lock.
@@ -252,8 +254,8 @@ enum Kind {
 }
 
 impl AdvisoryCall {
-    fn named(name: &str) -> Option<Self> {
-        use Kind::{Lock, Try, Unlock, UnlockAll};
+    fn from_name(name: &str) -> Option<Self> {
+        use AdvisoryOperation::{Lock, Try, Unlock, UnlockAll};
         let shared = name.ends_with("_shared");
         let kind = match name.strip_suffix("_shared").unwrap_or(name) {
             "pg_advisory_lock" => Lock(Scope::Session),
@@ -276,16 +278,16 @@ impl AdvisoryCall {
         };
         let (locks, shared) = (&backend.advisory, self.shared);
         match self.kind {
-            Kind::Lock(scope) => {
+            AdvisoryOperation::Lock(scope) => {
                 locks.take(AdvisoryRequest { name, shared, scope, wait: true, label: backend.label() }).await?;
                 Ok(void())
             }
-            Kind::Try(scope) => {
+            AdvisoryOperation::Try(scope) => {
                 let got =
                     locks.take(AdvisoryRequest { name, shared, scope, wait: false, label: backend.label() }).await?;
                 Ok(Datum::Bool(got))
             }
-            Kind::Unlock => {
+            AdvisoryOperation::Unlock => {
                 let unlocked = locks.unlock(name, shared).await;
                 if !unlocked {
                     let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
@@ -294,7 +296,7 @@ impl AdvisoryCall {
                 }
                 Ok(Datum::Bool(unlocked))
             }
-            Kind::UnlockAll => {
+            AdvisoryOperation::UnlockAll => {
                 locks.unlock_all().await;
                 Ok(void())
             }

@@ -41,7 +41,7 @@ pub(crate) struct SessionOrigin {
     pub is_eager: bool,
 }
 
-fn lsn_of(datum: Option<&Datum>) -> SqlResult<Lsn> {
+fn datum_to_lsn(datum: Option<&Datum>) -> SqlResult<Lsn> {
     let bytes = if let Some(Datum::Other(bytes)) = datum { bytes.first_chunk::<8>() } else { None };
     bytes.map(|bytes| Lsn(u64::from_be_bytes(*bytes))).ok_or_else(|| SqlError::internal("an argument is no pg_lsn"))
 }
@@ -116,12 +116,12 @@ pub(crate) async fn origin_function(
             let origin = access.transaction.routines.session_origin()?.origin.clone();
             return Ok(lsn_datum(origin.newest_progress(&client).await?.remote_lsn));
         }
-        "xact_setup" => access.transaction.routines.session_origin()?.lsn = lsn_of(arguments.first())?,
+        "xact_setup" => access.transaction.routines.session_origin()?.lsn = datum_to_lsn(arguments.first())?,
         "xact_reset" => {
             access.transaction.routines.origin.iter_mut().for_each(|session_origin| session_origin.lsn = Lsn::default())
         }
         "advance" => {
-            let (origin, lsn) = (find_origin(access, name).await?, lsn_of(arguments.get(1))?);
+            let (origin, lsn) = (find_origin(access, name).await?, datum_to_lsn(arguments.get(1))?);
             let former = origin.former_holder(&client).await?;
             let timeline_start = client.timeline_start().await?.0;
             let set = |progress: &mut Progress| {
@@ -184,7 +184,7 @@ pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlRes
     let Some(session_origin) = &access.transaction.routines.origin else { return Ok(()) };
     let (origin, lsn, is_eager, holder) =
         (session_origin.origin.clone(), session_origin.lsn, session_origin.is_eager, access.view().origin_holder());
-    let has_id = access.backend.xid() != 0 && !access.transaction.is_past();
+    let has_id = access.backend.xid() != 0 && !access.transaction.is_as_of();
     let open = access.open(false)?;
     let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());
     if !(is_eager || has_id || has_written || open.pending.is_some()) {

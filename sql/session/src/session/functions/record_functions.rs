@@ -20,14 +20,14 @@ use crate::session::{
 
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
-    pub(crate) fn records(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
+    pub(crate) fn call_record_function(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
         if pg::SLOT_FUNCTIONS.iter().any(|(_, function, _)| *function == name) {
             crate::session::host::nested_reads::note_observation();
             self.session.borrow_mut().transaction.note_lasting_effect();
             let mut session = self.session.borrow_mut();
-            return self.guard.block_on(Box::pin(session.transaction().slots().slot_records(name, arguments)))?;
+            return self.guard.block_on(Box::pin(session.transaction().slot_access().slot_records(name, arguments)))?;
         }
-        let catalog = self.described_catalog();
+        let catalog = self.introspection_catalog();
         let identity = || {
             let address = object_address::address_in(arguments);
             let (kind, found) = object_address::identify(&catalog, address)?;

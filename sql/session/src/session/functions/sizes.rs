@@ -22,7 +22,7 @@ const MAX_PARALLEL: usize = 8;
 /// The oids and names of the built-in tablespaces. All tables count as stored in `pg_default`.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
-fn identifies(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
+fn matches_name_or_oid(name_or_oid: &Datum, oid: u32, name: &str) -> bool {
     match name_or_oid {
         Datum::Text(text) => text.as_str() == name,
         number => number.as_i64() == Some(oid.into()),
@@ -38,7 +38,7 @@ fn unknown_object(name_or_oid: &Datum, kind: &str, state: SqlState) -> SqlResult
     }
 }
 
-fn rows_and_indexes(table: &Table) -> Vec<KeyRange> {
+fn table_ranges(table: &Table) -> Vec<KeyRange> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     indexes.chain([table.rows()]).collect()
 }
@@ -86,27 +86,28 @@ fn database_ranges(
     leased: &LeasedCatalog,
     name_or_oid: &Datum,
 ) -> SqlResult<Option<Vec<KeyRange>>> {
-    let Some(database) =
-        catalog.databases().find(|database| identifies(name_or_oid, oids::database(database.id), &database.name))
+    let Some(database) = catalog
+        .databases()
+        .find(|database| matches_name_or_oid(name_or_oid, oids::database(database.id), &database.name))
     else {
         return unknown_object(name_or_oid, "database", SqlState::INVALID_CATALOG_NAME);
     };
     if !catalog.acts_as(catalog.user(), READ_ALL_STATS) {
         catalog.check(&Securable::database(&database), acl::CONNECT)?;
     }
-    Ok(Some(leased.of(database.id).tables().flat_map(rows_and_indexes).collect()))
+    Ok(Some(leased.of(database.id).tables().flat_map(table_ranges).collect()))
 }
 
 fn tablespace_ranges(leased: &LeasedCatalog, name_or_oid: &Datum) -> SqlResult<Option<Vec<KeyRange>>> {
-    match TABLESPACES.iter().position(|(oid, name)| identifies(name_or_oid, *oid, name)) {
-        Some(0) => Ok(Some(leased.current().tables().flat_map(rows_and_indexes).collect())),
+    match TABLESPACES.iter().position(|(oid, name)| matches_name_or_oid(name_or_oid, *oid, name)) {
+        Some(0) => Ok(Some(leased.current().tables().flat_map(table_ranges).collect())),
         Some(_) => Ok(Some(Vec::new())),
         None => unknown_object(name_or_oid, "tablespace", SqlState::UNDEFINED_OBJECT),
     }
 }
 
 /// Evaluates the size function `function`. Returns NULL for an unknown oid.
-pub(crate) async fn size(
+pub(crate) async fn eval_size_function(
     gateway: &Gateway,
     catalog: &CatalogSnapshot,
     leased: &LeasedCatalog,

@@ -36,12 +36,12 @@ fn is_valid_xid(number: u64) -> bool {
 
 /// Publishes the transaction id `xid` to other sessions when dropped. This clears the "pending" placeholder even if the
 /// request to PD for the id is cancelled.
-struct XidAssignment<'a> {
+struct XidPublishGuard<'a> {
     backend: &'a Backend,
     xid: u64,
 }
 
-impl Drop for XidAssignment<'_> {
+impl Drop for XidPublishGuard<'_> {
     fn drop(&mut self) {
         self.backend.set_xid(self.xid);
     }
@@ -136,7 +136,7 @@ pub(crate) async fn assign_xid(gateway: &Gateway, backend: &Backend) -> SqlResul
     if current_xid != 0 && current_xid != PENDING_XID {
         return Ok(current_xid);
     }
-    let mut assignment = XidAssignment { backend, xid: 0 };
+    let mut assignment = XidPublishGuard { backend, xid: 0 };
     assignment.backend.set_xid(PENDING_XID);
     let mut xid = 0;
     while !is_valid_xid(xid) {

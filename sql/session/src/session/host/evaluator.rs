@@ -18,13 +18,13 @@ use crate::session::Session;
 pub struct SessionEvaluator<'a> {
     session: Mutex<&'a mut Session>,
     /// The role as which the expressions run, if it is not the session's user.
-    owner: Option<u32>,
+    run_as_role: Option<u32>,
 }
 
 impl<'a> SessionEvaluator<'a> {
     /// Creates an evaluator that uses `session`. The session must already be running on its dedicated thread.
     pub fn new(session: &'a mut Session) -> Self {
-        SessionEvaluator { session: Mutex::new(session), owner: None }
+        SessionEvaluator { session: Mutex::new(session), run_as_role: None }
     }
 
     /// Like `new`, for building or checking the indexes of a table. Their functions run as the table's owner, so that
@@ -32,7 +32,7 @@ impl<'a> SessionEvaluator<'a> {
     pub(crate) fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
         let catalog = session.snapshot();
         let owner = Some(catalog.protection(&Securable::table(table)).owner).filter(|owner| *owner != catalog.user());
-        SessionEvaluator { session: Mutex::new(session), owner }
+        SessionEvaluator { session: Mutex::new(session), run_as_role: owner }
     }
 
     /// Fires the events that are due before a schema change reads the rows of the table with this id.
@@ -45,7 +45,7 @@ impl Evaluator for SessionEvaluator<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut session = self.session.lock();
         let schema_changes = session.names.schema_changes;
-        let depth = self.owner.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
+        let depth = self.run_as_role.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });

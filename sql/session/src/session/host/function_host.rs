@@ -34,32 +34,32 @@ impl SessionHost<'_> {
     /// Returns the catalog that running functions see. It is refreshed only when a function calls back into the
     /// session, for example to run a statement.
     pub(crate) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
-        Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
+        Arc::clone(self.call_state.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
     /// Returns the catalog that built-in functions describe , which a `table_rewrite` trigger sees changed.
-    pub(crate) fn described_catalog(&self) -> Arc<CatalogSnapshot> {
+    pub(crate) fn introspection_catalog(&self) -> Arc<CatalogSnapshot> {
         let catalog = self.function_catalog();
         match self.session.try_borrow() {
-            Ok(session) => session.transaction.routines.described_catalog(catalog),
+            Ok(session) => session.transaction.routines.introspection_catalog(catalog),
             Err(_) => catalog,
         }
     }
 
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
-    pub(crate) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+    pub(crate) fn with_session<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         note_observation();
-        let result = self.read_request(work);
+        let result = self.with_session_read(work);
         note_observation();
         result
     }
 
-    /// Like [`Self::request`], for work that only reads tables, so that it can share its snapshot with other reads.
-    pub(crate) fn read_request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+    /// Like [`Self::with_session`], for work that only reads tables, so that it can share its snapshot with other reads.
+    pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
-        self.calls.catalog.take();
-        self.calls.has_requested.set(true);
+        self.call_state.catalog.take();
+        self.call_state.has_requested.set(true);
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
             outside(self.function_catalog().redacted(error))
@@ -92,11 +92,11 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn authority(&self) -> Option<Arc<dyn Authority>> {
-        Some(self.described_catalog())
+        Some(self.introspection_catalog())
     }
 
     fn transaction_start(&self) -> Option<i64> {
-        (self.scope.may_commit && self.calls.has_requested.get())
+        (self.scope.may_commit && self.call_state.has_requested.get())
             .then(|| self.session.borrow().view().shared_session_snapshot().transaction_start)
     }
 
@@ -109,7 +109,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn value_settings(&self) -> Option<ValueSettings> {
-        let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
+        let session = self.call_state.has_requested.get().then(|| self.session.borrow())?;
         let format = &session.settings.format;
         let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
         let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
@@ -130,12 +130,12 @@ impl pg::Host for SessionHost<'_> {
             || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
         let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
         let user = function.map(|function| catalog.protection(&function).owner);
-        self.request(|session| session.settings_editor().enter_frame(settings, user).map(drop))
+        self.with_session(|session| session.settings_editor().enter_frame(settings, user).map(drop))
     }
 
     fn leave_function(&self) -> pg::Result<()> {
-        self.request(|session| {
-            let depth = session.settings.frames().saturating_sub(1);
+        self.with_session(|session| {
+            let depth = session.settings.frame_depth().saturating_sub(1);
             session.settings.leave_frames(depth);
             Ok(())
         })
@@ -215,7 +215,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
-        self.records(name, arguments).map_err(outside)
+        self.call_record_function(name, arguments).map_err(outside)
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
@@ -228,9 +228,9 @@ impl pg::Host for SessionHost<'_> {
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
-        let value = match functions::call(name, &self.described_catalog(), &arguments) {
+        let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
-            None => self.request(|session| self.guard.block_on(session.call_function(name, &arguments))?)?,
+            None => self.with_session(|session| self.guard.block_on(session.call_function(name, &arguments))?)?,
         };
         match PgType::from_oid(gives) {
             Some(PgType::Void) if value.is_null() => Ok(Value::Null),

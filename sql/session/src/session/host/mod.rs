@@ -28,7 +28,7 @@ pub struct SessionHost<'a> {
     pub(super) session: RefCell<&'a mut Session>,
     pub(super) guard: StatementGuard,
     pub(super) scope: HostScope<'a>,
-    calls: function_host::HostState,
+    call_state: function_host::HostState,
     inserts: write_host::NestedInserts,
     reads: NestedReads,
 }
@@ -62,17 +62,17 @@ impl Session {
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
         let (session_snapshot, guard, depth) =
-            (self.view().shared_session_snapshot(), self.guard(), self.settings.frames());
+            (self.view().shared_session_snapshot(), self.guard(), self.settings.frame_depth());
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
             scope,
-            calls: Default::default(),
+            call_state: Default::default(),
             inserts: Default::default(),
             reads: Default::default(),
         };
         let result = work(&host, &Runtime::new(&session_snapshot, names, &host));
-        let result = match (result, host.verify_carried_keys()) {
+        let result = match (result, host.run_postponed_checks()) {
             // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
             // an error from `work`, because the INSERT ran first.
             (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
@@ -111,7 +111,7 @@ impl Backend for SessionHost<'_> {
         let (mut snapshot, session_snapshot) = (session.snapshot(), session.view().shared_session_snapshot());
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
-            snapshot = session.transaction.routines.described_catalog(snapshot);
+            snapshot = session.transaction.routines.introspection_catalog(snapshot);
         }
         let catalogs = |databases: Vec<catalog::Database>| {
             let others = databases.into_iter().filter(|other| other.id != session.backend.database.id);

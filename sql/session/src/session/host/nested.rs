@@ -27,7 +27,7 @@ use crate::{
     session::{
         Session,
         query::{QueryOptions, RunningQuery},
-        transaction::savepoint::block_name,
+        transaction::savepoint::block_savepoint_name,
     },
 };
 
@@ -95,7 +95,7 @@ impl SessionHost<'_> {
     fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let observe = || (!only_reads(query)).then(note_observation);
         observe();
-        let result = self.read_request(work);
+        let result = self.with_session_read(work);
         observe();
         result
     }
@@ -116,14 +116,14 @@ impl SessionHost<'_> {
 
 impl StatementHost for SessionHost<'_> {
     fn routine_names(&self, callers: &AnalyzerCatalog, texts: &[String]) -> pg::Result<Arc<AnalyzerCatalog>> {
-        analyzer_catalog::for_routines(callers, texts, &self.function_catalog(), &self.described_catalog())
+        analyzer_catalog::for_routines(callers, texts, &self.function_catalog(), &self.introspection_catalog())
             .map_err(outside)
     }
 
     fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
-        self.request(|session| {
+        self.with_session(|session| {
             loop {
-                session.open(false)?;
+                session.open_transaction(false)?;
                 let catalog = session.snapshot();
                 let locks = analyzer_catalog::table_locks(text, &catalog);
                 if thread::block_on(session.transaction().try_lock_tables(&locks, &catalog, text))?? {
@@ -164,7 +164,7 @@ impl StatementHost for SessionHost<'_> {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
             // checks of earlier INSERTs first.
             if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
-                self.verify_carried_keys()?;
+                self.run_postponed_checks()?;
             }
             let options = QueryOptions {
                 demand,
@@ -172,14 +172,14 @@ impl StatementHost for SessionHost<'_> {
                 ..self.nested_options(session, statement, scope)?
             };
             let mut running = session.start_query(query, parameters.to_vec(), options)?;
-            running.executor.state.writes.may_carry_keys = self.may_carry_keys(query);
+            running.executor.state.writes.may_carry_keys = self.may_postpone_checks(query);
             running.fetch_rows(session, |executor, _| {
                 sink(executor.row().cloned().collect())?;
                 rows += 1;
                 Ok(demand.rows() != Some(rows))
             })?;
             let count = running.finish(session)?;
-            self.carry_keys(&mut running.executor.state.writes).map(|()| count)
+            self.postpone_key_checks(&mut running.executor.state.writes).map(|()| count)
         })
     }
 
@@ -196,7 +196,7 @@ impl StatementHost for SessionHost<'_> {
             let options = QueryOptions { demand, ..self.nested_options(session, statement, scope)? };
             let running = session.start_query(query, parameters.to_vec(), options)?;
             if !query.locks.is_empty() {
-                running.fix_snapshot(session)?;
+                running.pin_snapshot(session)?;
             }
             Ok(SuspendedQuery(Box::new(running)))
         })
@@ -205,7 +205,7 @@ impl StatementHost for SessionHost<'_> {
     fn resume(&self, query: &mut SuspendedQuery) -> pg::Result<Option<Vec<Value>>> {
         let running: &mut RunningQuery =
             query.0.downcast_mut().ok_or_else(|| pg::Error::internal("a foreign query was resumed"))?;
-        self.request(|session| {
+        self.with_session(|session| {
             let mut row = None;
             let is_exhausted = running.fetch_rows(session, |executor, _| {
                 row = Some(executor.row().cloned().collect());
@@ -219,19 +219,19 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn explain(&self, text: &str) -> pg::Result<Vec<String>> {
-        self.request(|_| self.verify_carried_keys())?;
-        self.request(|session| self.guard.block_on(Box::pin(session.explain_nested(text)))?)
+        self.with_session(|_| self.run_postponed_checks())?;
+        self.with_session(|session| self.guard.block_on(Box::pin(session.explain_nested(text)))?)
     }
 
     fn utility(&self, text: &str) -> pg::Result<u64> {
-        self.request(|_| self.verify_carried_keys())?;
-        self.request(|session| {
+        self.with_session(|_| self.run_postponed_checks())?;
+        self.with_session(|session| {
             self.guard.block_on(Box::pin(session.run_nested_utility(text)))?.map_err(|error| error.in_query(text))
         })
     }
 
     fn prepared_statement(&self, name: &str) -> pg::Result<(String, Vec<u32>)> {
-        let prepared = self.request(|session| session.preparer().prepared_statement(name))?;
+        let prepared = self.with_session(|session| session.preparer().prepared_statement(name))?;
         Ok((prepared.sql.clone(), prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect()))
     }
 
@@ -243,18 +243,18 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn begin_subtransaction(&self) -> pg::Result<usize> {
-        self.request(|_| self.verify_carried_keys())?;
+        self.with_session(|_| self.run_postponed_checks())?;
         self.inserts.subtransactions.update(|open| open + 1);
-        self.request(|session| self.guard.block_on(session.begin_subtransaction())?)
+        self.with_session(|session| self.guard.block_on(session.begin_subtransaction())?)
     }
 
     fn end_subtransaction(&self, mark: usize, keep: bool) -> pg::Result<()> {
         self.inserts.subtransactions.update(|open| open.saturating_sub(1));
-        self.request(|session| {
+        self.with_session(|session| {
             if !keep {
                 self.guard.block_on(Box::pin(session.undo_subtransaction(mark)))??;
             }
-            session.forget_savepoint(&block_name(mark))
+            session.release_savepoint(&block_savepoint_name(mark))
         })
     }
 
@@ -262,8 +262,8 @@ impl StatementHost for SessionHost<'_> {
         if !self.scope.may_commit {
             return Err(invalid_termination());
         }
-        self.request(|session| {
-            self.verify_carried_keys()?;
+        self.with_session(|session| {
+            self.run_postponed_checks()?;
             thread::block_on(Box::pin(session.end_in_procedure(commit, chain)))??;
             self.guard.block_on(session.catalog.held())?.map(drop)
         })

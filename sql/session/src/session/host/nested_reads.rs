@@ -56,9 +56,9 @@ struct SharedSnapshot {
 /// The snapshots that the functions of one statement have read at.
 #[derive(Default)]
 pub struct NestedReads {
-    shared: RefCell<Option<Box<SharedSnapshot>>>,
+    shared_snapshot: RefCell<Option<Box<SharedSnapshot>>>,
     /// The timestamp of the last read if it was known by then, and the number of reads in a row at its snapshot.
-    series: Cell<(Option<Timestamp>, u32)>,
+    snapshot_streak: Cell<(Option<Timestamp>, u32)>,
 }
 
 impl SessionHost<'_> {
@@ -84,14 +84,14 @@ impl SessionHost<'_> {
             }
         };
         Ok(reader
-            .map(|reader| if only_reads(query) && self.is_in_series(&reader) { reader.repeating() } else { reader }))
+            .map(|reader| if only_reads(query) && self.extend_streak(&reader) { reader.repeating() } else { reader }))
     }
 
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
     fn recent_reader(&self, session: &mut Session) -> SqlResult<Reader> {
         let (now, catalog, table_locks) =
             (self.guard.clock.now(), session.snapshot(), session.transaction.fence.place());
-        if let Some(shared) = &*self.reads.shared.borrow()
+        if let Some(shared) = &*self.reads.shared_snapshot.borrow()
             && now < shared.expires
             && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)
             && Arc::ptr_eq(&shared.catalog, &catalog)
@@ -101,15 +101,15 @@ impl SessionHost<'_> {
         let (reader, _) = self.guard.block_on(session.transaction().reader())??;
         let (expires, observations) = (now + SHARING_TIME, OBSERVATIONS.get());
         let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
-        self.reads.shared.replace(Some(Box::new(shared)));
+        self.reads.shared_snapshot.replace(Some(Box::new(shared)));
         Ok(reader)
     }
 
     /// Counts a read, and returns whether more than [`LEADER_READS`] in a row have had its snapshot.
-    fn is_in_series(&self, reader: &Reader) -> bool {
-        let ((last, count), read_ts) = (self.reads.series.get(), reader.main().read_ts_taken());
+    fn extend_streak(&self, reader: &Reader) -> bool {
+        let ((last, count), read_ts) = (self.reads.snapshot_streak.get(), reader.main().read_ts_taken());
         let count = if read_ts.is_some() && (last.is_none() || last == read_ts) { count.saturating_add(1) } else { 1 };
-        self.reads.series.set((read_ts, count));
+        self.reads.snapshot_streak.set((read_ts, count));
         count > LEADER_READS
     }
 }

@@ -32,7 +32,7 @@ use crate::session::{
 
 /// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
 #[derive(Clone, Debug)]
-pub(crate) struct PreparedSource {
+pub(crate) struct PreparedInfo {
     /// The text of the PREPARE, the DECLARE or the Parse message.
     pub statement: String,
     /// The creation time, in microseconds since 1970.
@@ -43,7 +43,7 @@ pub(crate) struct PreparedSource {
     pub plan_counts: Arc<[AtomicI64; 2]>,
 }
 
-fn optional(value: &str) -> Datum {
+fn text_or_null(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
 
@@ -61,7 +61,7 @@ fn pg_settings(settings: &Settings) -> SystemTable {
         let mut row = vec![
             ("name", text(name)),
             ("setting", shown(value)),
-            ("unit", optional(description.unit)),
+            ("unit", text_or_null(description.unit)),
             ("vartype", text(description.vartype)),
             ("source", text(source)),
             ("boot_val", value_in(&default)),
@@ -71,17 +71,17 @@ fn pg_settings(settings: &Settings) -> SystemTable {
         let is_ignored = crate::session::settings::default_of_ignored(name).is_some();
         row.extend(description.rest.iter().map(|(column, value)| match *column {
             "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
-            _ => (*column, optional(value)),
+            _ => (*column, text_or_null(value)),
         }));
         rows.push(&row);
     }
     rows
 }
 
-impl PreparedSource {
+impl PreparedInfo {
     /// Describes a statement or cursor that is created now.
     pub fn new(statement: &str, by_sql: bool, gateway: &Gateway) -> Self {
-        PreparedSource { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
+        PreparedInfo { statement: statement.to_owned(), at_us: gateway.now_us(), by_sql, plan_counts: Arc::default() }
     }
 }
 

@@ -50,28 +50,28 @@ pub struct NestedInserts {
     /// The number of open PL/pgSQL blocks with an EXCEPTION clause. Uniqueness checks are not postponed inside such a
     /// block, which could catch their error.
     pub subtransactions: Cell<usize>,
-    keys: RefCell<CarriedKeys>,
+    postponed_keys: RefCell<CarriedKeys>,
 }
 
 impl SessionHost<'_> {
     /// Returns whether an INSERT in a function may postpone its uniqueness checks, so that
-    /// [`SessionHost::verify_carried_keys`] runs them in one batch.
-    pub(crate) fn may_carry_keys(&self, query: &CachedQuery) -> bool {
+    /// [`SessionHost::run_postponed_checks`] runs them in one batch.
+    pub(crate) fn may_postpone_checks(&self, query: &CachedQuery) -> bool {
         let NestedInserts { count, subtransactions, .. } = &self.inserts;
         query.write_kind == Some(WriteKind::Insert)
             && subtransactions.get() == 0
             && count.replace(count.get() + 1) >= UNBATCHED_INSERTS
     }
 
-    pub(crate) fn carry_keys(&self, statement: &mut WriteState) -> SqlResult<()> {
-        self.inserts.keys.borrow_mut().take_from(statement, self)
+    pub(crate) fn postpone_key_checks(&self, statement: &mut WriteState) -> SqlResult<()> {
+        self.inserts.postponed_keys.borrow_mut().take_from(statement, self)
     }
 
     /// Runs the postponed uniqueness checks of INSERTs in functions. Fails with 23505 for a duplicate.
     ///
     /// Call it when the calling statement ends, and before a function can catch errors, commit or change the schema.
-    pub(crate) fn verify_carried_keys(&self) -> SqlResult<()> {
-        self.inserts.keys.borrow_mut().verify(self)
+    pub(crate) fn run_postponed_checks(&self) -> SqlResult<()> {
+        self.inserts.postponed_keys.borrow_mut().verify(self)
     }
 }
 
@@ -79,7 +79,7 @@ impl WriteBackend for SessionHost<'_> {
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
         let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
         if !tables.is_empty()
-            && session.transaction.enter_fence(tables, &session.snapshot(), false, &session.catalog)?
+            && session.transaction.try_fast_path_lock(tables, &session.snapshot(), false, &session.catalog)?
                 != FenceOutcome::Yes
         {
             thread::block_on(Box::pin(session.transaction().lock_more_tables(tables, sql)))??;
@@ -100,11 +100,11 @@ impl WriteBackend for SessionHost<'_> {
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
         super::nested_reads::note_observation();
         let mut session = self.session.borrow_mut();
-        let depth = session.settings.frames();
+        let depth = session.settings.frame_depth();
         session.settings_editor().enter_frame(&[], Some(statement.owner))?;
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
         let parameters = parameters.collect::<SqlResult<Vec<_>>>()?;
-        for query in locked_action(&mut session.transaction(), &statement)? {
+        for query in prepare_fk_action(&mut session.transaction(), &statement)? {
             let scope = self.scope.call.of_foreign_key_action();
             let options = QueryOptions { scope, reads_latest: true, ..QueryOptions::default() };
             let mut running = session.start_query(&query, parameters.clone(), options)?;
@@ -133,7 +133,10 @@ impl WriteBackend for SessionHost<'_> {
 
 /// Analyses the SQL statement that performs a foreign key action (such as ON DELETE CASCADE), or takes it from the
 /// cache. Returns it, or the statements that the child table's rules make of it, with their tables locked.
-fn locked_action(access: &mut TransactionAccess<'_>, action: &foreign::Statement) -> SqlResult<Vec<Arc<CachedQuery>>> {
+fn prepare_fk_action(
+    access: &mut TransactionAccess<'_>,
+    action: &foreign::Statement,
+) -> SqlResult<Vec<Arc<CachedQuery>>> {
     let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
     let is_same_action =
         |cached: &Arc<CachedQuery>| *cached.text() == action.text && cached.statement().parameters() == types;

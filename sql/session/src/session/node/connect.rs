@@ -16,7 +16,7 @@ impl SqlNode {
     /// Runs a statement for an administrator, as `postgres`, bypassing the login rules and the role's options.
     pub fn administer<'a>(self: &'a Arc<Self>, statement: &'a str) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
-            let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+            let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
             let done = async {
                 session.simple(statement).await?;
                 while session.next().await?.is_some() {}
@@ -30,7 +30,7 @@ impl SqlNode {
     }
 
     /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
-    pub(crate) fn administrator(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+    pub(crate) fn superuser_session(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
         let catalog = self.gateway.leased_catalog()?;
         let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();

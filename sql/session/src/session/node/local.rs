@@ -42,7 +42,7 @@ impl LocalSession {
         &mut self,
         method: impl FnOnce(&mut Session) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
     ) -> SqlResult<T> {
-        let mut session = self.session.take().ok_or_else(ended)?;
+        let mut session = self.session.take().ok_or_else(session_ended_error)?;
         let (result, session) = self
             .thread
             .run(async move {
@@ -61,12 +61,12 @@ impl LocalSession {
 
     /// Handles a Query message; see [`Session::simple`].
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
-        self.session.as_mut().ok_or_else(ended)?.simple(sql).await
+        self.session.as_mut().ok_or_else(session_ended_error)?.simple(sql).await
     }
 
     /// Handles a Parse message; see [`Session::parse`].
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        self.session.as_mut().ok_or_else(ended)?.parse(name, sql, param_oids).await
+        self.session.as_mut().ok_or_else(session_ended_error)?.parse(name, sql, param_oids).await
     }
 
     /// Handles a Bind message; see [`Session::bind`].
@@ -78,7 +78,11 @@ impl LocalSession {
         params: Vec<Option<Bytes>>,
         result_formats: &[Format],
     ) -> SqlResult<()> {
-        self.session.as_mut().ok_or_else(ended)?.bind(portal, statement, param_formats, params, result_formats).await
+        self.session
+            .as_mut()
+            .ok_or_else(session_ended_error)?
+            .bind(portal, statement, param_formats, params, result_formats)
+            .await
     }
 
     /// Handles an Execute message; see [`Session::execute`].
@@ -114,7 +118,7 @@ impl LocalSession {
     }
 }
 
-fn ended() -> SqlError {
+fn session_ended_error() -> SqlError {
     SqlError::new(SqlState("08003"), "the session has ended with a call that was dropped").fatal()
 }
 

@@ -17,14 +17,14 @@ use crate::plan::StatementPlanner;
 pub struct SqlNode {
     pub(super) gateway: Arc<Gateway>,
     pub(super) planner: StatementPlanner,
-    publishers: Option<Arc<dyn Connector>>,
+    publisher_connector: Option<Arc<dyn Connector>>,
 }
 
 impl SqlNode {
     /// Creates the service, which accepts no sessions until [`SqlNode::start`] has succeeded. `publishers` opens the
     /// connections of subscriptions; without it, no subscription can reach its publisher.
     pub fn new(gateway: Arc<Gateway>, publishers: Option<Arc<dyn Connector>>) -> Arc<Self> {
-        Arc::new(SqlNode { gateway, planner: StatementPlanner::default(), publishers })
+        Arc::new(SqlNode { gateway, planner: StatementPlanner::default(), publisher_connector: publishers })
     }
 
     /// Starts the gateway and the periodic maintenance. After an error it may be called again.
@@ -33,7 +33,7 @@ impl SqlNode {
             self.gateway.start().await?;
             let (config, catalog) = (self.gateway.config(), self.gateway.leased_catalog()?);
             config.spawn.spawn(replication::slots::maintenance::run(config.clone(), Arc::clone(catalog)).boxed());
-            config.spawn.spawn_bulk(sweep(Arc::downgrade(self)).boxed());
+            config.spawn.spawn_bulk(maintenance_loop(Arc::downgrade(self)).boxed());
             Ok(())
         })
     }
@@ -45,7 +45,7 @@ impl SqlNode {
 
     /// Returns what opens the connections of subscriptions.
     pub fn publishers(&self) -> Option<&Arc<dyn Connector>> {
-        self.publishers.as_ref()
+        self.publisher_connector.as_ref()
     }
 
     /// Returns how many times a statement was planned. Running a cached plan does not count.
@@ -56,10 +56,10 @@ impl SqlNode {
 
 /// The node's periodic maintenance loop. It deletes the temporary tables and dropped data that dead gateways have
 /// left behind, and resends the replica placement rules to PD. It ends when the node is dropped.
-async fn sweep(node: Weak<SqlNode>) {
+async fn maintenance_loop(node: Weak<SqlNode>) {
     let mut postponed = None;
     while let Some(live_node) = node.upgrade() {
-        if let Err(error) = live_node.drop_orphans().await {
+        if let Err(error) = live_node.drop_orphaned_temp().await {
             tracing::warn!(%error, "temporary objects of gateways that are gone were not dropped yet");
         }
         let clock = Arc::clone(&live_node.gateway.config().clock);

@@ -15,7 +15,7 @@ use syntax::Command;
 use super::simple::{Queue, SimpleStatement};
 use crate::session::{
     ActiveWork, Session, Step,
-    query::run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, guarded},
+    query::run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, run_interruptible},
     utility::ClassifiedStatement,
 };
 
@@ -29,14 +29,14 @@ const MAX_ROWS: usize = 10_000;
 pub struct Batch {
     statements: Vec<SimpleStatement>,
     queue: Option<Box<Queue>>,
-    buffered: VecDeque<Step>,
-    rows: usize,
+    buffered_steps: VecDeque<Step>,
+    buffered_rows: usize,
     retries: u32,
-    pause: Duration,
-    stage: Stage,
+    retry_backoff: Duration,
+    stage: BatchStage,
 }
 
-enum Stage {
+enum BatchStage {
     /// Results are buffered and none has been sent, so the statements can still be retried.
     Buffering,
     /// The buffer has filled up, so results are being sent to the client and the statements cannot be retried.
@@ -54,68 +54,76 @@ impl Batch {
         if statements.len() < 2 || !statements.iter().all(rows) {
             return Err(queue);
         }
-        let (buffered, stage) = (VecDeque::new(), Stage::Buffering);
+        let (buffered, stage) = (VecDeque::new(), BatchStage::Buffering);
         let queue = Some(queue);
-        Ok(Box::new(Batch { statements, queue, buffered, rows: 0, retries: 0, pause: FIRST_PAUSE, stage }))
+        Ok(Box::new(Batch {
+            statements,
+            queue,
+            buffered_steps: buffered,
+            buffered_rows: 0,
+            retries: 0,
+            retry_backoff: FIRST_PAUSE,
+            stage,
+        }))
     }
 
     fn buffer(&mut self, step: Step) {
         if let Step::Rows(batch) = &step {
-            self.rows += batch.len();
+            self.buffered_rows += batch.len();
         }
-        self.buffered.push_back(step);
-        if self.buffered.len() >= MAX_STEPS || self.rows >= MAX_ROWS {
-            self.stage = Stage::Sending;
+        self.buffered_steps.push_back(step);
+        if self.buffered_steps.len() >= MAX_STEPS || self.buffered_rows >= MAX_ROWS {
+            self.stage = BatchStage::Sending;
         }
     }
 
     /// Discards the buffered results and restarts from the first statement.
     fn restart(&mut self) {
-        self.buffered.clear();
-        self.rows = 0;
+        self.buffered_steps.clear();
+        self.buffered_rows = 0;
         self.retries += 1;
-        self.pause = (self.pause * 2).min(MAX_PAUSE);
-        self.queue = Some(Box::new(Queue::of(self.statements.clone())));
+        self.retry_backoff = (self.retry_backoff * 2).min(MAX_PAUSE);
+        self.queue = Some(Box::new(Queue::from_statements(self.statements.clone())));
     }
 
     /// Returns the next protocol response of the message; `None` after the last one.
     pub(crate) async fn next_step(mut self: Box<Self>, session: &mut Session) -> SqlResult<Option<Step>> {
         let checkpoint = session.checkpoint();
-        while matches!(self.stage, Stage::Buffering) {
+        while matches!(self.stage, BatchStage::Buffering) {
             let Some(queue) = self.queue.take() else { return Ok(None) };
-            match session.next_of_queue(queue).await {
+            match session.next_queue_step(queue).await {
                 Ok(Some(step)) => {
                     if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
                         self.queue = Some(queue);
                     }
                     self.buffer(step);
                 }
-                Ok(None) => self.stage = Stage::Ended(Ok(())),
+                Ok(None) => self.stage = BatchStage::Ended(Ok(())),
                 Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
                     session.gateway.count_retry();
                     session.end_implicit();
                     session.rewind(&checkpoint);
-                    let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.pause);
-                    let paused = guarded(session, async {
+                    let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.retry_backoff);
+                    let paused = run_interruptible(session, async {
                         clock.sleep(pause).await;
                         Ok(())
                     });
                     match paused.await {
                         Ok(()) => self.restart(),
-                        Err(error) => self.stage = Stage::Ended(Err(error)),
+                        Err(error) => self.stage = BatchStage::Ended(Err(error)),
                     }
                 }
-                Err(error) => self.stage = Stage::Ended(Err(error)),
+                Err(error) => self.stage = BatchStage::Ended(Err(error)),
             }
         }
-        match (self.buffered.pop_front(), &mut self.stage) {
+        match (self.buffered_steps.pop_front(), &mut self.stage) {
             (Some(step), _) => {
                 session.active = ActiveWork::Batch(self);
                 Ok(Some(step))
             }
-            (None, Stage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
+            (None, BatchStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
             (None, _) => match self.queue {
-                Some(queue) => session.next_of_queue(queue).await,
+                Some(queue) => session.next_queue_step(queue).await,
                 None => Ok(None),
             },
         }

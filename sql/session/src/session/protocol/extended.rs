@@ -8,33 +8,34 @@ use catalog::{
     types::{Datum, Format, binary, text},
 };
 
-use super::portal::{Portal, Progress, Source, Tag, no_portal};
+use super::portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error};
 use crate::{
     field::Field,
     plan::PlanKind,
-    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::PreparedSource},
+    session::{ActiveWork, Session, StatementDescription, Step, TransactionStatus, host::tables::PreparedInfo},
 };
 
 impl Session {
     /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
     /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let outcome = self.preparer().prepare(sql, param_oids).and_then(|prepared| {
-            self.statements.add(name, prepared, || PreparedSource::new(sql, false, &self.gateway))
-        });
+        let outcome = self
+            .preparer()
+            .prepare(sql, param_oids)
+            .and_then(|prepared| self.statements.add(name, prepared, || PreparedInfo::new(sql, false, &self.gateway)));
         self.abort_on_error(outcome)
     }
 
     /// Aborts the open transaction after an error, such as a protocol error, was sent to the client. `is_extended`
     /// means that the error was in the extended protocol, where the client's messages are then skipped up to Sync.
     pub fn fail_message(&mut self, is_extended: bool) {
-        self.fail(!is_extended);
+        self.abort_after_error(!is_extended);
     }
 
     /// Passes on the result of Parse, Bind or Describe. If it is an error, also aborts the transaction.
     fn abort_on_error<T>(&mut self, result: SqlResult<T>) -> SqlResult<T> {
         if result.is_err() {
-            self.fail(false);
+            self.abort_after_error(false);
         }
         result
     }
@@ -76,10 +77,10 @@ impl Session {
         };
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
-            self.log().statement(&portal);
+            self.log().log_statement(&portal);
             (portal.is_paged, portal.starts_at_bind) = (true, true);
-            portal.progress = Progress::Running(Box::new(self.start_portal(&mut portal, false).await?));
-        } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
+            portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
+        } else if portal.plan.changes_rows() && self.transaction.as_open_mut().is_some() {
             let locked = self.transaction().lock_named_tables(&portal.prepared).await;
             self.abort_on_error(locked)?;
         }
@@ -96,7 +97,7 @@ impl Session {
     ) -> SqlResult<Portal> {
         let prepared = self.preparer().prepared_statement(statement)?;
         if !prepared.plan.ends_transaction() {
-            self.transaction.check()?;
+            self.transaction.check_not_failed()?;
         }
         let types = &prepared.plan.param_types;
         if params.len() != types.len() {
@@ -147,7 +148,7 @@ impl Session {
 
     /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
-        let described = self.portals.get(name).ok_or_else(|| no_portal(name)).map(Portal::fields);
+        let described = self.portals.get(name).ok_or_else(|| no_portal_error(name)).map(Portal::fields);
         self.abort_on_error(described)
     }
 
@@ -166,35 +167,35 @@ impl Session {
         let taken = self.portals.remove(portal);
         self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;
         let Some(mut taken) = taken else {
-            self.fail(false);
-            return Err(no_portal(portal));
+            self.abort_after_error(false);
+            return Err(no_portal_error(portal));
         };
-        if matches!(taken.progress, Progress::New) {
-            self.log().statement(&taken);
+        if matches!(taken.progress, PortalState::New) {
+            self.log().log_statement(&taken);
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
             // With a row limit the portal outlives this Execute, so its transaction ends only with Sync.
             match self.start_portal(&mut taken, last && max_rows == 0).await {
-                Ok(running) => taken.progress = Progress::Running(Box::new(running)),
+                Ok(running) => taken.progress = PortalState::Running(Box::new(running)),
                 Err(error) => return Err(self.fail_portal(portal, taken, error)),
             }
         } else {
             taken.resumed_rows = Some(0);
             // A SET since the portal's last Execute may have changed TimeZone or another output format.
-            if let Progress::Running(running) = &mut taken.progress {
-                running.shape = self.settings.with_present_formats(&running.shape);
+            if let PortalState::Running(running) = &mut taken.progress {
+                running.shape = self.settings.with_current_formats(&running.shape);
             }
         }
-        let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
+        let runnable = self.transaction.check_not_failed().and_then(|()| taken.check_runnable(portal));
         self.portals.insert(portal.to_owned(), taken);
         self.abort_on_error(runnable)?;
         self.active = ActiveWork::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
 
-    pub(crate) async fn next_of_portal(&mut self, name: String, mut left: Option<u64>) -> SqlResult<Option<Step>> {
+    pub(crate) async fn next_portal_step(&mut self, name: String, mut left: Option<u64>) -> SqlResult<Option<Step>> {
         if let Some(copy) = &mut self.copy_in
-            && let Some(step) = copy.announce()
+            && let Some(step) = copy.take_copy_response()
         {
             self.active = ActiveWork::Portal(name, left);
             return Ok(Some(step));
@@ -204,7 +205,7 @@ impl Session {
             Ok(step) => step,
             Err(error) => return Err(self.fail_portal(&name, portal, error)),
         };
-        step.iter_mut().for_each(|step| portal.count_resumed(step));
+        step.iter_mut().for_each(|step| portal.adjust_resumed_tag(step));
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
             self.active = ActiveWork::Portal(name, left);
@@ -216,7 +217,7 @@ impl Session {
     /// rollback; otherwise it is dropped.
     fn fail_portal(&mut self, name: &str, portal: Portal, error: SqlError) -> SqlError {
         if self.status() == TransactionStatus::Failed {
-            self.portals.insert(name.to_owned(), Portal { progress: Progress::Failed, ..portal });
+            self.portals.insert(name.to_owned(), Portal { progress: PortalState::Failed, ..portal });
         }
         error
     }
@@ -229,11 +230,11 @@ impl Session {
             ActiveWork::Nothing | ActiveWork::Batch(_) => None,
         };
         if let Some(portal) = portal
-            && let Progress::Running(running) = &mut portal.progress
+            && let PortalState::Running(running) = &mut portal.progress
         {
-            running.source = Source::Nothing;
-            running.tag = Tag::Fixed(tag);
-            running.single = false;
+            running.source = RowSource::Nothing;
+            running.tag = CommandTag::Fixed(tag);
+            running.is_autocommit = false;
         }
     }
 

@@ -32,14 +32,14 @@ impl Session {
     /// Fails with 42883 for an unknown oid, with 0A000 for a user-defined function, and with 08P01 for the wrong number
     /// of arguments.
     pub async fn function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
-        let result = self.select_function(call).await;
+        let result = self.run_function_call(call).await;
         self.close_portal(NAME);
         self.close_statement(NAME);
         let value = result?;
         self.sync().await.map(|()| value)
     }
 
-    async fn select_function(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
+    async fn run_function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
         let FunctionCall { function, formats, arguments, result_format } = call;
         let (name, types) = match pg::securables::builtin_signature(function) {
             Some(signature) => signature,

@@ -17,7 +17,9 @@ use crate::{
     field::Field,
     keyplan::{by_index::IndexRead, run::RangeScan},
     plan::{Analysis, StatementPlan},
-    session::{copy::CopyOut, host::tables::PreparedSource, query::query_portal::QueryRows, utility::UtilityStatement},
+    session::{
+        copy::CopyOut, host::tables::PreparedInfo, query::query_portal::ExecutorRowSource, utility::UtilityStatement,
+    },
 };
 
 /// Maximum number of prepared statements of a session, and also of its portals.
@@ -39,7 +41,7 @@ pub(crate) struct PreparedStatement {
     /// the client has not received a RowDescription in advance.
     pub simple: bool,
     /// The data shown in `pg_prepared_statements` or `pg_cursors`; `None` for an unnamed statement.
-    pub named: Option<PreparedSource>,
+    pub named: Option<PreparedInfo>,
     /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
     /// error in a later analysis counts from the start of that message.
     pub sql_offset: u32,
@@ -84,7 +86,7 @@ pub(crate) struct Portal {
     pub formats: Vec<Format>,
     /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
     pub cursor: Option<CursorOptions>,
-    pub progress: Progress,
+    pub progress: PortalState,
     pub hold: HoldState,
     /// Whether the client fetches the result in parts, by FETCH or with a row limit. Rows must then not be computed
     /// ahead.
@@ -95,7 +97,7 @@ pub(crate) struct Portal {
     /// Whether the query has begun to compute rows. If it fails after that, the simple protocol still sends
     /// RowDescription before the error.
     pub is_streaming: bool,
-    pub rule_rows: RuleRows,
+    pub rule_rows: RuleSelectRows,
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
@@ -106,7 +108,7 @@ pub(crate) struct Portal {
 
 /// What becomes of the rows of a SELECT among the actions of rules.
 #[derive(Clone)]
-pub(crate) enum RuleRows {
+pub(crate) enum RuleSelectRows {
     /// They are dropped, because the extended protocol has described the result before the rules were applied.
     Discarded,
     /// The client gets them, if there is such a SELECT.
@@ -128,7 +130,7 @@ pub(crate) enum HoldState {
     Held,
 }
 
-pub(crate) enum Progress {
+pub(crate) enum PortalState {
     New,
     Running(Box<RunningStatement>),
     /// The statement has completed. Another Execute repeats this command tag.
@@ -142,12 +144,12 @@ impl Portal {
     pub(crate) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
-            rule_rows: if prepared.simple { RuleRows::Requested } else { RuleRows::Discarded },
+            rule_rows: if prepared.simple { RuleSelectRows::Requested } else { RuleSelectRows::Discarded },
             prepared,
             params,
             formats: Vec::new(),
             cursor: None,
-            progress: Progress::New,
+            progress: PortalState::New,
 
             hold: HoldState::No,
             is_paged: false,
@@ -160,30 +162,30 @@ impl Portal {
     }
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
-        let is_reading = matches!(&self.progress, Progress::Running(running) if running.is_reading());
+        let is_reading = matches!(&self.progress, PortalState::Running(running) if running.is_reading());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
     /// Returns whether the portal's running query may lock rows before they are fetched.
     pub(crate) fn may_lock_ahead(&self) -> bool {
-        let Progress::Running(running) = &self.progress else { return false };
-        let Source::Query(source) = &running.source else { return false };
+        let PortalState::Running(running) = &self.progress else { return false };
+        let RowSource::Query(source) = &running.source else { return false };
         self.plan.locks_rows() && source.running.as_ref().is_some_and(|query| query.executor.plan().may_lock_ahead())
     }
     /// Returns the portal's row source, if it has started in the executor.
-    pub(crate) fn query_rows(&mut self) -> Option<&mut QueryRows> {
-        let Progress::Running(running) = &mut self.progress else { return None };
-        if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
+    pub(crate) fn query_rows(&mut self) -> Option<&mut ExecutorRowSource> {
+        let PortalState::Running(running) = &mut self.progress else { return None };
+        if let RowSource::Query(rows) = &mut running.source { Some(rows) } else { None }
     }
 
     /// Returns whether the portal is a cursor that can go back.
     pub(crate) fn is_scrollable(&self) -> bool {
-        let Progress::Running(running) = &self.progress else { return false };
-        matches!(&running.source, Source::Query(source) if source.rows.is_scrollable())
+        let PortalState::Running(running) = &self.progress else { return false };
+        matches!(&running.source, RowSource::Query(source) if source.rows.is_scrollable())
     }
 
     /// Adjusts the command tag of a resumed portal: as in PostgreSQL, it counts only the rows of the last Execute.
-    pub(crate) fn count_resumed(&mut self, step: &mut Step) {
+    pub(crate) fn adjust_resumed_tag(&mut self, step: &mut Step) {
         match (step, &mut self.resumed_rows) {
             (Step::Rows(batch), Some(rows)) => *rows += batch.len() as u64,
             (Step::Done(tag), Some(rows)) if tag.ends_with(|last: char| last.is_ascii_digit()) => {
@@ -196,8 +198,8 @@ impl Portal {
     /// Fails with 55000 if the portal's query has failed, or if its statement returns no rows and has already run.
     pub(crate) fn check_runnable(&self, name: &str) -> SqlResult<()> {
         let has_ended = match &self.progress {
-            Progress::Done(tag) => self.plan.fields.is_none() && !tag.is_empty(),
-            other => matches!(other, Progress::Failed),
+            PortalState::Done(tag) => self.plan.fields.is_none() && !tag.is_empty(),
+            other => matches!(other, PortalState::Failed),
         };
         if has_ended {
             let message = format!("portal \"{name}\" cannot be run");
@@ -209,8 +211,8 @@ impl Portal {
     /// The result's columns with the formats the client asked for.
     pub(crate) fn fields(&self) -> Option<Arc<[Field]>> {
         let fields = match &self.rule_rows {
-            RuleRows::Returned(fields) => fields,
-            RuleRows::Discarded | RuleRows::Requested => self.plan.fields.as_ref()?,
+            RuleSelectRows::Returned(fields) => fields,
+            RuleSelectRows::Discarded | RuleSelectRows::Requested => self.plan.fields.as_ref()?,
         };
         if self.formats.iter().all(|format| *format == Format::Text) {
             return Some(Arc::clone(fields));
@@ -227,11 +229,11 @@ impl Portal {
 }
 
 /// Where a running statement's rows come from.
-pub(crate) enum Source {
+pub(crate) enum RowSource {
     Nothing,
     Range(Box<RangeScan>),
     Index(Box<IndexRead>),
-    Query(Box<QueryRows>),
+    Query(Box<ExecutorRowSource>),
     CopyOut(Box<CopyOut>),
     /// The client sends rows.
     CopyIn,
@@ -243,7 +245,7 @@ pub(crate) enum Source {
 }
 
 /// The command tag for CommandComplete.
-pub(crate) enum Tag {
+pub(crate) enum CommandTag {
     /// The tag `SELECT n`, where n is the number of rows sent.
     Select,
     /// The tag `FETCH n`, where n is the number of rows sent.
@@ -256,50 +258,50 @@ pub(crate) enum Tag {
 /// A statement that has started.
 pub struct RunningStatement {
     pub(crate) shape: Arc<RowShape>,
-    pub(crate) ready: VecDeque<RowBatch>,
-    pub(crate) source: Source,
+    pub(crate) ready_batches: VecDeque<RowBatch>,
+    pub(crate) source: RowSource,
     /// `source` has no more rows for this statement.
     pub(crate) is_drained: bool,
-    pub(crate) tag: Tag,
-    pub(crate) sent: u64,
+    pub(crate) tag: CommandTag,
+    pub(crate) sent_rows: u64,
     /// Whether the statement is a transaction of its own, which ends when the statement does.
-    pub(crate) single: bool,
+    pub(crate) is_autocommit: bool,
 }
 
 impl RunningStatement {
     /// Creates a completed statement without rows, with this command tag.
-    pub(crate) fn done(tag: impl Into<String>) -> Self {
-        Self::with_tag(Tag::Fixed(tag.into()))
+    pub(crate) fn completed(tag: impl Into<String>) -> Self {
+        Self::with_tag(CommandTag::Fixed(tag.into()))
     }
-    pub(crate) fn with_tag(tag: Tag) -> Self {
+    pub(crate) fn with_tag(tag: CommandTag) -> Self {
         static NO_COLUMNS: LazyLock<Arc<RowShape>> =
             LazyLock::new(|| Arc::new(RowShape { types: Vec::new(), settings: Default::default() }));
         RunningStatement::new(Arc::clone(&NO_COLUMNS), tag)
     }
 
-    pub(crate) fn new(shape: Arc<RowShape>, tag: Tag) -> Self {
+    pub(crate) fn new(shape: Arc<RowShape>, tag: CommandTag) -> Self {
         RunningStatement {
             shape,
-            ready: VecDeque::new(),
-            source: Source::Nothing,
+            ready_batches: VecDeque::new(),
+            source: RowSource::Nothing,
             is_drained: false,
             tag,
-            sent: 0,
-            single: false,
+            sent_rows: 0,
+            is_autocommit: false,
         }
     }
     /// Returns whether the statement still has rows to read from its tables.
     pub(crate) fn is_reading(&self) -> bool {
         match &self.source {
-            Source::Query(rows) => rows.running.is_some(),
-            source => !matches!(source, Source::Nothing),
+            RowSource::Query(rows) => rows.running.is_some(),
+            source => !matches!(source, RowSource::Nothing),
         }
     }
 
     /// Returns the number of rows that a completed INSERT has written, taken from its command tag.
-    pub(crate) fn inserted(&self) -> SqlResult<u64> {
+    pub(crate) fn inserted_rows(&self) -> SqlResult<u64> {
         let count = match &self.tag {
-            Tag::Fixed(tag) => tag.strip_prefix("INSERT 0 ").and_then(|count| count.parse().ok()),
+            CommandTag::Fixed(tag) => tag.strip_prefix("INSERT 0 ").and_then(|count| count.parse().ok()),
             _ => None,
         };
         count.ok_or_else(|| SqlError::internal("an INSERT without a count"))
@@ -307,16 +309,16 @@ impl RunningStatement {
     /// Returns the text of CommandComplete; `None` for an empty query.
     pub(crate) fn tag(&self) -> Option<String> {
         match &self.tag {
-            Tag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent)].concat()),
-            Tag::Fetch => Some(format!("FETCH {}", self.sent)),
-            Tag::Fixed(tag) => Some(tag.clone()),
-            Tag::Empty => None,
+            CommandTag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent_rows)].concat()),
+            CommandTag::Fetch => Some(format!("FETCH {}", self.sent_rows)),
+            CommandTag::Fixed(tag) => Some(tag.clone()),
+            CommandTag::Empty => None,
         }
     }
 }
 
 /// Returns error 26000 for an unknown prepared statement.
-pub(crate) fn no_statement(name: &str) -> SqlError {
+pub(crate) fn no_statement_error(name: &str) -> SqlError {
     let message = if name.is_empty() {
         "unnamed prepared statement does not exist".to_owned()
     } else {
@@ -326,12 +328,12 @@ pub(crate) fn no_statement(name: &str) -> SqlError {
 }
 
 /// Returns error 34000 for an unknown portal.
-pub(crate) fn no_portal(name: &str) -> SqlError {
+pub(crate) fn no_portal_error(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
 /// Fails with 53400 if `count` has reached `MAX_NAMED`. `what` is "prepared statements" or "portals", for the message.
-pub(crate) fn check_count(count: usize, what: &str) -> SqlResult<()> {
+pub(crate) fn check_named_limit(count: usize, what: &str) -> SqlResult<()> {
     if count < MAX_NAMED {
         return Ok(());
     }

@@ -10,8 +10,8 @@ use executor::plan_cache::CachedQuery;
 use pg::Value;
 use syntax::Command;
 
-use super::portal::{HoldState, Portal, Progress, check_count};
-use crate::session::{cursor::no_cursor, query::query_portal::QueryRows};
+use super::portal::{HoldState, Portal, PortalState, check_named_limit};
+use crate::session::{cursor::no_cursor_error, query::query_portal::ExecutorRowSource};
 
 /// The portals of the extended protocol and the cursors, which share one name space. `""` is the unnamed portal.
 ///
@@ -78,7 +78,7 @@ impl Portals {
     /// Marks the WITH HOLD cursors of the committing transaction, whose remaining rows have been stored.
     pub fn mark_stored(&mut self) {
         for portal in self.0.values_mut() {
-            if portal.hold == HoldState::Declared && !matches!(portal.progress, Progress::Failed) {
+            if portal.hold == HoldState::Declared && !matches!(portal.progress, PortalState::Failed) {
                 (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
                 if let Some(source) = portal.query_rows() {
                     source.rows.hold();
@@ -113,7 +113,7 @@ impl Portals {
         if self.0.contains_key(name) {
             return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        check_count(self.0.len(), "portals")
+        check_named_limit(self.0.len(), "portals")
     }
 
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
@@ -125,7 +125,7 @@ impl Portals {
 
     /// Returns a cursor's query, or 34000 if there is no such cursor.
     pub fn cursor_query(&self, name: &str) -> SqlResult<Arc<CachedQuery>> {
-        self.0.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
+        self.0.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor_error(name))
     }
 
     /// Returns the result formats of a simple-protocol statement: binary for FETCH from a BINARY cursor, and otherwise
@@ -141,7 +141,7 @@ impl Portals {
         if self.0.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
             return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
         }
-        self.0.remove(name).map(drop).ok_or_else(|| no_cursor(name))
+        self.0.remove(name).map(drop).ok_or_else(|| no_cursor_error(name))
     }
 
     /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
@@ -165,7 +165,8 @@ impl Portals {
     /// in every other case.
     pub fn next_stored_row(&mut self, name: &str, row: &mut Vec<Value>) -> SqlResult<bool> {
         let source = self.0.get_mut(name).and_then(Portal::query_rows);
-        let Some(QueryRows { query, rows, .. }) = source.filter(|source| source.rows.position() < source.rows.count())
+        let Some(ExecutorRowSource { query, rows, .. }) =
+            source.filter(|source| source.rows.position() < source.rows.count())
         else {
             return Ok(false);
         };

@@ -18,7 +18,7 @@ use crate::{
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         Preparer,
-        host::tables::PreparedSource,
+        host::tables::PreparedInfo,
         utility::{self, ClassifiedStatement, control::show_fields},
     },
 };
@@ -32,7 +32,7 @@ impl Preparer<'_> {
         };
         let declared: Vec<PgType> = param_oids.iter().map(type_of).collect::<SqlResult<_>>()?;
         let catalog = self.access.snapshot();
-        if self.access.transaction.check().is_ok()
+        if self.access.transaction.check_not_failed().is_ok()
             && let Some((plan, command, analysis)) =
                 self.node.planner.find_text(sql, &declared, self.access.settings.cache_scope(&catalog))
         {
@@ -59,7 +59,7 @@ impl Preparer<'_> {
     /// Looks up a Query message's text in the gateway's statement cache, and returns a portal for it without parsing.
     /// Only texts with a single statement are cached.
     pub(crate) fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
-        self.access.transaction.check().ok()?;
+        self.access.transaction.check_not_failed().ok()?;
         let (sql, catalog, planner) = (trim_statement(sql), self.access.snapshot(), &self.node.planner);
         let scope = self.access.settings.cache_scope(&catalog);
         let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
@@ -83,8 +83,8 @@ impl Preparer<'_> {
         let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
         let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
-        self.statements.add(&prepare.name, prepared, || PreparedSource::new(&message, true, self.access.gateway))?;
-        Ok(RunningStatement::done("PREPARE"))
+        self.statements.add(&prepare.name, prepared, || PreparedInfo::new(&message, true, self.access.gateway))?;
+        Ok(RunningStatement::completed("PREPARE"))
     }
 
     /// Prepares a parsed statement. A utility statement (DDL and the like) gets no query plan.
@@ -99,8 +99,8 @@ impl Preparer<'_> {
             ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
             ClassifiedStatement::Utility(utility) => utility,
         };
-        self.access.transaction.check()?;
-        let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
+        self.access.transaction.check_not_failed()?;
+        let plan = Arc::new(StatementPlan::from_kind(PlanKind::Utility));
         Ok(PreparedStatement { declared, utility: Some(utility), ..PreparedStatement::new(sql, plan) })
     }
 
@@ -116,7 +116,7 @@ impl Preparer<'_> {
         let plan = self.node.planner.plan(&sql, &command, &catalog, options);
         // In a failed transaction, 25P02 takes precedence over any planning error.
         if !plan.as_ref().is_ok_and(|plan| plan.ends_transaction() || matches!(plan.kind, PlanKind::Empty)) {
-            self.access.transaction.check()?;
+            self.access.transaction.check_not_failed()?;
         }
         let mut plan = plan?;
         if let Some(fields) = self.result_fields(&command) {

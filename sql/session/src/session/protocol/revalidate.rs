@@ -13,7 +13,7 @@ use catalog::{
 };
 use syntax::{Command, parse_one};
 
-use super::portal::{Portal, PreparedStatement, no_statement};
+use super::portal::{Portal, PreparedStatement, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, QueryStatement, StatementPlan},
@@ -49,14 +49,14 @@ impl Preparer<'_> {
     /// Returns the prepared statement with this name, replanned if the search path has changed since it was analysed.
     /// Fails with 26000 if there is none.
     pub(crate) fn prepared_statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
-        let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
+        let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement_error(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
         }
         let snapshot = self.access.snapshot();
         match &prepared.analysis {
             Some(analysis) if analysis.catalog.searched().has_same_path(snapshot.searched()) => Ok(prepared),
-            _ => self.access.transaction.check().and_then(|()| self.replan(&prepared, snapshot)),
+            _ => self.access.transaction.check_not_failed().and_then(|()| self.replan(&prepared, snapshot)),
         }
     }
 
@@ -83,7 +83,9 @@ impl Preparer<'_> {
         if portal.starts_at_bind {
             return self.replace_key_plan(portal, catalog, None);
         }
-        let Some(open) = self.access.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {
+            return Ok(());
+        };
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
             return Ok(());
         };
@@ -173,8 +175,9 @@ impl Preparer<'_> {
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;
         }
-        let past = portal.plan.as_of.is_some() || self.access.transaction.is_past();
-        let entered = self.access.transaction.enter_fence(portal.plan.locks(), &catalog, past, self.access.catalog)?;
+        let past = portal.plan.as_of.is_some() || self.access.transaction.is_as_of();
+        let entered =
+            self.access.transaction.try_fast_path_lock(portal.plan.locks(), &catalog, past, self.access.catalog)?;
         Ok((catalog, entered))
     }
 }

@@ -8,11 +8,11 @@ use syntax::{Command, check_no_parameters, split};
 
 use super::{
     batch::Batch,
-    portal::{Portal, PreparedStatement, Progress},
+    portal::{Portal, PortalState, PreparedStatement},
 };
 use crate::session::{
     ActiveWork, Session, Step,
-    transaction::State,
+    transaction::TransactionState,
     utility::{self, ClassifiedStatement},
 };
 
@@ -25,14 +25,14 @@ pub struct Queue {
     /// Statements that have not started.
     unstarted: VecDeque<SimpleStatement>,
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
-    single: bool,
-    running: Option<Portal>,
+    has_one_statement: bool,
+    current_portal: Option<Portal>,
     /// Whether the RowDescription of the running statement has been sent.
     is_described: bool,
     /// The number of statements started so far.
     started_count: usize,
     /// A statement's error that is held back until the client has been sent the statement's RowDescription.
-    failure: Option<SqlError>,
+    deferred_error: Option<SqlError>,
 }
 
 /// One statement of a Query message.
@@ -41,19 +41,26 @@ pub(crate) struct SimpleStatement {
     sql: String,
     pub(crate) classified: ClassifiedStatement,
     /// The number of characters before the statement in its message, for error positions.
-    before: u32,
+    char_offset: u32,
 }
 
 impl Queue {
     /// Creates the queue of a Query message's statements, none of which has started.
-    pub(crate) fn of(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
+    pub(crate) fn from_statements(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
         let unstarted: VecDeque<SimpleStatement> = statements.into_iter().collect();
         let single = unstarted.len() == 1;
-        Queue { unstarted, single, running: None, is_described: false, started_count: 0, failure: None }
+        Queue {
+            unstarted,
+            has_one_statement: single,
+            current_portal: None,
+            is_described: false,
+            started_count: 0,
+            deferred_error: None,
+        }
     }
 
     pub(crate) fn running_portal(&mut self) -> Option<&mut Portal> {
-        self.running.as_mut()
+        self.current_portal.as_mut()
     }
 }
 
@@ -71,11 +78,11 @@ impl Session {
         if let Some(portal) = self.preparer().cached_portal(sql) {
             let queue = Queue {
                 unstarted: VecDeque::new(),
-                single: true,
-                running: Some(portal),
+                has_one_statement: true,
+                current_portal: Some(portal),
                 is_described: false,
                 started_count: 0,
-                failure: None,
+                deferred_error: None,
             };
             self.active = ActiveWork::Simple(Box::new(queue));
             return Ok(());
@@ -83,11 +90,12 @@ impl Session {
         let queue = parse_message(&self.backend, sql);
         if queue.is_err() {
             self.transaction.message_us = None;
-            self.fail(false);
+            self.abort_after_error(false);
         }
         let queue = Box::new(queue?);
-        let idle = matches!(self.transaction.state, State::Idle);
-        let statements = if idle && !queue.single { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
+        let idle = matches!(self.transaction.state, TransactionState::Idle);
+        let statements =
+            if idle && !queue.has_one_statement { queue.unstarted.iter().cloned().collect() } else { Vec::new() };
         self.active = match Batch::new(queue, statements) {
             Ok(batch) => ActiveWork::Batch(batch),
             Err(queue) => ActiveWork::Simple(queue),
@@ -95,43 +103,43 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
-        queue.failure.take().map_or(Ok(()), Err)?;
+    pub(crate) async fn next_queue_step(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+        queue.deferred_error.take().map_or(Ok(()), Err)?;
         loop {
             if let Some(copy) = &mut self.copy_in
-                && let Some(step) = copy.announce()
+                && let Some(step) = copy.take_copy_response()
             {
                 self.active = ActiveWork::Simple(queue);
                 return Ok(Some(step));
             }
-            let Some(mut portal) = queue.running.take() else {
+            let Some(mut portal) = queue.current_portal.take() else {
                 match self.next_statement(&mut queue).await? {
                     true => continue,
                     false => return Ok(None),
                 }
             };
-            if matches!(portal.progress, Progress::New) {
-                self.log().statement(&portal);
-                let running = match self.start_portal(&mut portal, queue.single).await {
+            if matches!(portal.progress, PortalState::New) {
+                self.log().log_statement(&portal);
+                let running = match self.start_portal(&mut portal, queue.has_one_statement).await {
                     Err(error)
                         if portal.is_streaming
                             && let Some(fields) = portal.fields() =>
                     {
-                        queue.failure = Some(error);
+                        queue.deferred_error = Some(error);
                         self.active = ActiveWork::Simple(queue);
                         return Ok(Some(Step::Fields(fields)));
                     }
                     started => started?,
                 };
-                portal.progress = Progress::Running(Box::new(running));
+                portal.progress = PortalState::Running(Box::new(running));
                 queue.is_described = false;
-                queue.running = Some(portal);
+                queue.current_portal = Some(portal);
                 continue;
             }
             if !queue.is_described {
                 queue.is_described = true;
                 if let Some(fields) = portal.fields() {
-                    queue.running = Some(portal);
+                    queue.current_portal = Some(portal);
                     self.active = ActiveWork::Simple(queue);
                     return Ok(Some(Step::Fields(fields)));
                 }
@@ -139,7 +147,7 @@ impl Session {
             let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
                 Some(Step::Done(_) | Step::Empty) => {}
-                _ => queue.running = Some(portal),
+                _ => queue.current_portal = Some(portal),
             }
             self.active = ActiveWork::Simple(queue);
             return Ok(step);
@@ -148,7 +156,7 @@ impl Session {
 
     /// Plans the message's next statement. If none is left, commits the implicit transaction and returns `false`.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
-        let Some(SimpleStatement { sql, classified, before }) = queue.unstarted.pop_front() else {
+        let Some(SimpleStatement { sql, classified, char_offset: before }) = queue.unstarted.pop_front() else {
             if !self.transaction.in_block() {
                 self.hold_cursors().await?;
                 self.commit().await?;
@@ -169,18 +177,18 @@ impl Session {
         let prepared = match planned {
             Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
             Err(error) => {
-                self.fail(queue.single);
+                self.abort_after_error(queue.has_one_statement);
                 return Err(error.shifted(before));
             }
         };
-        if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.single) {
+        if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let (sql, planner, scope) =
                 (trim_statement(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
             planner.offer_shape(sql, &prepared.plan, analysis, scope);
             planner.offer_text(sql, &prepared.command, &[], &prepared.plan, analysis, scope);
         }
         let formats = self.portals.simple_formats(&prepared.command);
-        queue.running = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
+        queue.current_portal = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });
         Ok(true)
     }
 
@@ -208,14 +216,14 @@ fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
             let error = if ended { error.before_semicolon(text) } else { error };
             error.shifted(before)
         })?;
-        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, before });
+        unstarted.push_back(SimpleStatement { sql: (*text).to_owned(), classified, char_offset: before });
     }
     if unstarted.is_empty() {
         unstarted.push_back(SimpleStatement {
             sql: String::new(),
             classified: ClassifiedStatement::Command(Command::Empty),
-            before: 0,
+            char_offset: 0,
         });
     }
-    Ok(Queue::of(unstarted))
+    Ok(Queue::from_statements(unstarted))
 }

@@ -33,7 +33,7 @@ impl SessionLog<'_> {
     }
 
     /// Logs the end of the session for `log_disconnections`.
-    pub(crate) fn disconnection(&self) {
+    pub(crate) fn log_disconnection(&self) {
         if self.settings.is_on("log_disconnections") {
             let session_ms = self.gateway.now_us().saturating_sub(self.backend.started_us) / 1000;
             sql_log!(self, session_ms, "disconnection");
@@ -41,7 +41,7 @@ impl SessionLog<'_> {
     }
 
     /// Logs a replication command for `log_replication_commands`.
-    pub(crate) fn replication_command(&self, command: &str) {
+    pub(crate) fn log_replication(&self, command: &str) {
         if self.settings.is_on("log_replication_commands") {
             sql_log!(self, command, "received replication command");
         }
@@ -49,7 +49,7 @@ impl SessionLog<'_> {
 
     /// The fraction of this session's statements that should be traced, 0 to 1.
     pub fn trace_sample_rate(&self) -> f64 {
-        self.settings.typed.log.trace_sample_rate
+        self.settings.parsed.log.trace_sample_rate
     }
 
     /// The running statement as `pg_stat_activity` shows it: cut short, and without passwords.
@@ -58,8 +58,8 @@ impl SessionLog<'_> {
     }
 
     /// Logs a client's statement before it starts, if `log_statement` covers it.
-    pub(crate) fn statement(&self, portal: &Portal) {
-        let setting = self.settings.typed.log.statement;
+    pub(crate) fn log_statement(&self, portal: &Portal) {
+        let setting = self.settings.parsed.log.statement;
         if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
             let (statement, parameters) =
                 (pg::without_passwords(&portal.prepared.sql).trim(), logged_parameters(self.settings, portal));
@@ -73,7 +73,7 @@ impl SessionLog<'_> {
     ///
     /// `portal` is the portal name of an Execute message.
     pub fn duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
-        let settings = &self.settings.typed.log;
+        let settings = &self.settings.parsed.log;
         let duration_ms = elapsed.as_micros() as f64 / 1000.0;
         let is_slow = settings.min_duration.is_some_and(|limit| elapsed >= limit);
         if !(is_slow || (error.is_some() && settings.statement != LogClass::None)) {
@@ -97,7 +97,7 @@ impl SessionLog<'_> {
 
 /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
 fn logged_parameters(settings: &Settings, portal: &Portal) -> Option<String> {
-    let limit = settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
+    let limit = settings.parsed.log.parameter_max_length.unwrap_or(usize::MAX);
     // Do not log the parameters of a simple-protocol statement: they are only its own literals.
     if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
         return None;

@@ -72,7 +72,7 @@ enum RowData {
 #[derive(Clone, Debug)]
 pub struct RowBatch {
     shape: Arc<RowShape>,
-    rows: usize,
+    row_count: usize,
     data: RowData,
 }
 
@@ -80,22 +80,22 @@ impl RowBatch {
     /// Creates a batch from `rows` rows of datums, stored row after row.
     pub fn from_datums(shape: Arc<RowShape>, rows: usize, datums: Vec<Datum>) -> Self {
         debug_assert_eq!(datums.len(), rows * shape.types.len());
-        RowBatch { shape, rows, data: RowData::Datums(datums) }
+        RowBatch { shape, row_count: rows, data: RowData::Datums(datums) }
     }
     /// Wraps an Arrow batch.
     pub fn from_arrow(shape: Arc<RowShape>, batch: RecordBatch) -> Self {
-        RowBatch { shape, rows: batch.num_rows(), data: RowData::Arrow(batch) }
+        RowBatch { shape, row_count: batch.num_rows(), data: RowData::Arrow(batch) }
     }
     pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
-        RowBatch { shape, rows: rows.count(), data: RowData::Stored(rows) }
+        RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
     }
     /// Returns the number of rows.
     pub fn len(&self) -> usize {
-        self.rows
+        self.row_count
     }
     /// Returns whether the batch has no rows.
     pub fn is_empty(&self) -> bool {
-        self.rows == 0
+        self.row_count == 0
     }
     /// Returns the number of columns.
     pub fn width(&self) -> usize {
@@ -103,9 +103,9 @@ impl RowBatch {
     }
     /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> RowBatch {
-        let at = at.min(self.rows);
-        let rest = self.rows - at;
-        self.rows = at;
+        let at = at.min(self.row_count);
+        let rest = self.row_count - at;
+        self.row_count = at;
         let data = match &mut self.data {
             RowData::Datums(datums) => RowData::Datums(datums.split_off(at * self.shape.types.len())),
             RowData::Arrow(batch) => {
@@ -115,7 +115,7 @@ impl RowBatch {
             }
             RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
         };
-        RowBatch { shape: Arc::clone(&self.shape), rows: rest, data }
+        RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data }
     }
     /// Returns a copy of `count` rows from `at` on. The range must be within the batch.
     pub fn slice(&self, at: usize, count: usize) -> RowBatch {
@@ -125,7 +125,7 @@ impl RowBatch {
             RowData::Arrow(batch) => RowData::Arrow(batch.slice(at, count)),
             RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
         };
-        RowBatch { shape: Arc::clone(&self.shape), rows: count, data }
+        RowBatch { shape: Arc::clone(&self.shape), row_count: count, data }
     }
     /// About how many bytes of memory the rows take.
     pub fn bytes(&self) -> usize {

@@ -40,14 +40,14 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            self.open(false)?;
+            self.open_transaction(false)?;
             self.transaction().admit_write("CREATE TABLE AS", false)?;
             let (create, types, params) = self.resolve_execute(create, types, params).await?;
             let outcome = self.make_and_fill(&create, &types, &params, false).await?;
             if single {
                 self.commit().await?;
             }
-            Ok(RunningStatement::done(match outcome {
+            Ok(RunningStatement::completed(match outcome {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
             }))
@@ -65,10 +65,10 @@ impl Session {
         let Some(name) = self.create_result_table(create, types, is_view).await? else {
             return Ok(CreateAsOutcome::Nothing);
         };
-        let lifted = lift_privileges(&mut self.transaction(), &name)?;
+        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let outcome = match create.with_data {
             true => CreateAsOutcome::Filled(
-                self.fill_table(create.insert_statement(&name.to_string())?, types, params).await?.inserted()?,
+                self.fill_table(create.insert_statement(&name.to_string())?, types, params).await?.inserted_rows()?,
             ),
             false => CreateAsOutcome::Empty,
         };
@@ -104,7 +104,7 @@ impl Session {
     ) -> SqlResult<Option<RelationName>> {
         let mut table =
             CreateTable { columns: result_columns(&mut self.preparer(), create, types)?, ..create.table.clone() };
-        let ((mut name, exists), final_name) = (self.view().new_relation(&table)?, &create.table.name.name);
+        let ((mut name, exists), final_name) = (self.view().resolve_new_name(&table)?, &create.table.name.name);
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
         // scratch name until the table is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, final_name.clone())).is_ok();
@@ -113,7 +113,7 @@ impl Session {
             table.name.name.clone_from(&name.name);
         }
         let notices = self.outbox.notice_count();
-        self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
+        self.run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // This CREATE TABLE raises a notice only if IF NOT EXISTS found the table, so no notice means it was created.
         let is_created = self.outbox.notice_count() == notices;
         if is_created && (is_view || may_hide) {
@@ -136,13 +136,13 @@ impl Session {
                 query: Some((&create.query, &create.columns)),
                 populated: create.with_data,
             };
-            self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+            self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
         if name.name != *final_name {
             let table = self.snapshot().relation(&name)?.id;
             let actions = vec![AlterAction::Rename(final_name.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
-            self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
+            self.run_schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
             Box::pin(self.transaction().resume_recording(table)).await?;
         }
         Ok(())
@@ -163,7 +163,7 @@ impl Session {
 
 /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
 /// if that had to be changed, for [`set_protection`].
-pub(crate) fn lift_privileges(
+pub(crate) fn allow_owner_to_fill(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {

@@ -28,7 +28,7 @@ use crate::{
 
 /// Returns the SQL text of an argument. Strings are printed as `E'…'`, because sqlparser does not escape every quote
 /// in a plain string.
-fn text_of(argument: &ExecuteArgument) -> String {
+fn argument_sql(argument: &ExecuteArgument) -> String {
     let mut argument = match argument {
         ExecuteArgument::Tree(expr) => expr.clone(),
         ExecuteArgument::Text(text) => return text.clone(),
@@ -54,7 +54,7 @@ fn type_name(oid: u32, catalog: &Arc<CatalogSnapshot>) -> SqlResult<String> {
 impl Session {
     /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
     /// if no assignment cast gives that type, and with 0A000 for a subquery.
-    pub(crate) async fn planned_argument(
+    pub(crate) async fn eval_argument(
         &mut self,
         argument: &ExecuteArgument,
         number: usize,
@@ -62,7 +62,7 @@ impl Session {
     ) -> SqlResult<Datum> {
         thread::enter().await?;
         let query = loop {
-            let (catalog, argument) = (self.snapshot(), text_of(argument));
+            let (catalog, argument) = (self.snapshot(), argument_sql(argument));
             let parameter_type = type_name(to.oid(), &catalog)?;
             // The cast that computes the value is explicit, and so allows more than PostgreSQL does.
             let text = format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{parameter_type}");
@@ -134,7 +134,7 @@ impl Session {
                 {
                     return Err(error);
                 }
-                Err(_) => self.planned_argument(argument, params.len() + 1, *pg_type).boxed().await?,
+                Err(_) => self.eval_argument(argument, params.len() + 1, *pg_type).boxed().await?,
             });
         }
         Ok((prepared, params))

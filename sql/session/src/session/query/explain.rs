@@ -25,7 +25,7 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{lift_privileges, set_protection},
+    create_as::{allow_owner_to_fill, set_protection},
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -34,14 +34,14 @@ use crate::{
         Session, Step,
         host::HostScope,
         protocol::{
-            portal::{CursorOptions, Portal, Progress, RunningStatement, Tag},
+            portal::{CommandTag, CursorOptions, Portal, PortalState, RunningStatement},
             step::RowShape,
         },
     },
 };
 
 /// The plan of one query, with the time and the round trips of its run.
-struct QueryReport {
+struct ExplainedQuery {
     plan: ExplainNode,
     time: Duration,
     trips: RoundTrips,
@@ -67,7 +67,7 @@ impl Session {
             Ok(super::run::completed_with_rows(
                 shape,
                 Rows { count: datums.len(), datums },
-                Tag::Fixed("EXPLAIN".to_owned()),
+                CommandTag::Fixed("EXPLAIN".to_owned()),
             ))
         })
     }
@@ -77,7 +77,7 @@ impl Session {
         check_no_parameters(text)?;
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
         let mut explain = Arc::unwrap_or_clone(explain);
-        explain.inner.command = for_executor(&explain.inner.command);
+        explain.inner.command = without_key_plan(&explain.inner.command);
         self.explain_rows(&explain, &[], &[]).await
     }
 
@@ -87,14 +87,14 @@ impl Session {
         types: &[PgType],
         params: &[Datum],
     ) -> SqlResult<Vec<String>> {
-        self.open(false)?;
+        self.open_transaction(false)?;
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
             _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;
-        let returned = self.transaction().return_sequence_values();
+        let returned = self.transaction().return_unused_values();
         let queries = queries?;
         // IF NOT EXISTS found that the table exists.
         let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
@@ -118,7 +118,7 @@ impl Session {
                 self.bind_execute_arguments(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
-                let (sql, command) = (declare.cursor.query.clone(), for_executor(&declare.query));
+                let (sql, command) = (declare.cursor.query.clone(), without_key_plan(&declare.query));
                 let query = self.preparer().prepare_command(sql, command, types.to_vec())?;
                 let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
                 Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
@@ -145,7 +145,7 @@ impl Session {
         let (create, types, params) = self.resolve_execute(&create, types, params).await?;
         let at = explain.inner.at + create.query_at as u32;
         let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows(None) };
-        let (_, exists) = self.view().new_relation(&create.table)?;
+        let (_, exists) = self.view().resolve_new_name(&create.table)?;
         if !explain.options.analyze && !exists {
             return self.explain_inner(&inner, &types, &params, explain.options).await;
         }
@@ -155,7 +155,7 @@ impl Session {
             inner.sql = create.insert_statement(&name.to_string())?;
         }
         let options = Options { analyze: create.with_data, ..explain.options };
-        let lifted = lift_privileges(&mut self.transaction(), &name)?;
+        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let queries = self.explain_inner(&inner, &types, &params, options).await?;
         set_protection(&mut self.transaction(), lifted)?;
         self.finish_result_table(&create, name, is_view).await.map(|()| queries)
@@ -174,7 +174,7 @@ impl Session {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
                 if let Some(as_of_time) = plan.as_of.as_ref().filter(|_| options.analyze) {
-                    Box::pin(self.transaction().begin_past_statement(as_of_time, &plan)).await?;
+                    Box::pin(self.transaction().begin_as_of_statement(as_of_time, &plan)).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
                 let each = statement
@@ -185,13 +185,13 @@ impl Session {
             }
             _ => return Err(SqlError::unsupported("EXPLAIN of a statement other than a query or a write")),
         };
-        let with_summary = |QueryReport { plan, time, trips }| {
+        let with_summary = |ExplainedQuery { plan, time, trips }| {
             let summary = [
                 options.analyze.then(|| ("Total Round Trips", Property::from(trips.requests()))),
                 Some(("Planning Time", Property::Time(planning))),
                 options.analyze.then_some(("Execution Time", Property::Time(time))),
             ];
-            let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.of_planner())));
+            let settings = options.settings.then(|| ("Settings", Property::Pairs(self.settings.changed_for_planner())));
             let summary = summary.into_iter().flatten().filter(|_| options.summary);
             ExplainQuery { plan, summary: settings.into_iter().chain(summary).collect() }
         };
@@ -204,7 +204,7 @@ impl Session {
         plan: Option<Arc<CachedPlan>>,
         parameters: &[Value],
         options: Options,
-    ) -> SqlResult<QueryReport> {
+    ) -> SqlResult<ExplainedQuery> {
         let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
         let mut executor = if options.analyze {
             self.transaction.round_trips = Some(trips.clone());
@@ -225,7 +225,7 @@ impl Session {
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);
         for measured in &executor.state.instrumentation {
             trips.include(&measured.round_trips);
-            measured.columnar.iter().for_each(|top| include_columnar(&trips, top));
+            measured.columnar.iter().for_each(|top| add_columnar_trips(&trips, top));
         }
         let (scope, catalog) = (HostScope { query: Some(query), ..HostScope::default() }, self.snapshot());
         let plan = self.with_runtime(query.statement().names(), scope, |host, runtime| {
@@ -238,7 +238,7 @@ impl Session {
             Ok(PlanExplainer { plan: &plan, options, runtime, parameters, instrumentation, regions: &regions }
                 .explain())
         })?;
-        Ok(QueryReport { plan, time, trips })
+        Ok(ExplainedQuery { plan, time, trips })
     }
 
     async fn explain_key_plan(
@@ -246,16 +246,16 @@ impl Session {
         key_plan: &KeyPlan,
         mut portal: Portal,
         options: Options,
-    ) -> SqlResult<QueryReport> {
+    ) -> SqlResult<ExplainedQuery> {
         let (now_us, settings) = (self.view().now_us(), self.settings.format.clone());
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
         let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
         if !options.analyze {
-            return Ok(QueryReport { plan, time: Duration::ZERO, trips });
+            return Ok(ExplainedQuery { plan, time: Duration::ZERO, trips });
         }
         self.transaction.round_trips = Some(trips.clone());
-        portal.progress = Progress::Running(Box::new(self.start_portal(&mut portal, false).await?));
+        portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
         let tag = loop {
             match self.advance_portal(&mut portal, &mut None).await? {
                 Some(Step::Rows(_)) => {}
@@ -269,21 +269,21 @@ impl Session {
         );
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
-        Ok(QueryReport { plan, time, trips })
+        Ok(ExplainedQuery { plan, time, trips })
     }
 }
 
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
-fn for_executor(command: &Command) -> Command {
+fn without_key_plan(command: &Command) -> Command {
     match command {
         Command::Sql(_) => Command::Rows(None),
         other => other.clone(),
     }
 }
 
-fn include_columnar(total: &RoundTrips, operator: &ColumnarOperator) {
+fn add_columnar_trips(total: &RoundTrips, operator: &ColumnarOperator) {
     operator.trips.iter().for_each(|trips| total.include(trips));
-    operator.inputs.iter().for_each(|input| include_columnar(total, input));
+    operator.inputs.iter().for_each(|input| add_columnar_trips(total, input));
 }
 
 fn time_since(gateway: &Gateway, began: kv::Instant) -> Duration {

@@ -66,10 +66,10 @@ pub struct RunningQuery {
     reader: Reader,
     /// A separate KV transaction for the query's writes to newly created tables, which other sessions cannot see yet.
     /// It commits when the query ends.
-    filling: Option<Txn>,
+    new_table_txn: Option<Txn>,
     /// The newly created tables that this query and the statements enclosing it are writing to. `None` if this query
     /// does not write, or if the transaction has no such tables.
-    fills: Option<OpenFills>,
+    new_tables: Option<OpenFills>,
     scope: CallScope,
     may_commit: bool,
     /// The number of rows returned so far.
@@ -168,9 +168,9 @@ impl Session {
     ) -> SqlResult<Arc<CachedPlan>> {
         let read_ts = match &options.reader {
             Some(reader) => reader.main().read_ts_taken(),
-            None => self.transaction.open().and_then(|open| open.fixed_snapshot()),
+            None => self.transaction.as_open_mut().and_then(|open| open.fixed_snapshot()),
         };
-        let typed = self.settings.typed;
+        let typed = self.settings.parsed;
         let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
         let mut maker =
             SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
@@ -215,7 +215,7 @@ impl Session {
     ) -> SqlResult<RunningQuery> {
         let mut query = Arc::clone(query);
         let plan = options.plan.take().map_or_else(|| self.plan_and_lock(&mut query, &parameters, &options), Ok)?;
-        self.transaction().admit_query(&query)?;
+        self.transaction().check_query_access(&query)?;
         self.transaction.routines.check_use_during_rewrite(&query, &plan.plan)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
@@ -240,7 +240,8 @@ impl Session {
         })??;
         let is_outdated = options.reads_latest && self.transaction.isolation(&self.settings)?.keeps_snapshot();
         let reader = if is_outdated { reader.at_fresh_snapshot() } else { reader };
-        let fills = (filling.is_some() && query.writes).then(|| fills_with(&self.transaction.fills, &query, &reader));
+        let fills =
+            (filling.is_some() && query.writes).then(|| written_new_tables(&self.transaction.fills, &query, &reader));
         let spill = self.transaction.cumulative.spill.clone();
         let mut executor = Executor::new(Arc::clone(&plan.plan), parameters, reader.clone(), spill, options.demand);
         if options.instruments {
@@ -251,8 +252,8 @@ impl Session {
             query,
             executor,
             reader,
-            filling,
-            fills,
+            new_table_txn: filling,
+            new_tables: fills,
             scope,
             may_commit,
             row_count: 0,
@@ -283,7 +284,7 @@ impl RunningQuery {
     }
 
     /// Takes the query's snapshot now, instead of lazily at its first read.
-    pub(super) fn fix_snapshot(&self, session: &Session) -> SqlResult<()> {
+    pub(super) fn pin_snapshot(&self, session: &Session) -> SqlResult<()> {
         Ok(session.guard().block_on(self.reader.main().read_ts())?.map(drop)?)
     }
 
@@ -293,7 +294,7 @@ impl RunningQuery {
         session: &mut Session,
         work: impl FnOnce(&mut Executor, &SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let RunningQuery { query, executor, reader, fills, scope, may_commit, .. } = self;
+        let RunningQuery { query, executor, reader, new_tables: fills, scope, may_commit, .. } = self;
         let outer_fills = fills.clone().map(|fills| std::mem::replace(&mut session.transaction.fills, fills));
         session.transaction.active_queries.push(Arc::clone(query));
         let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
@@ -342,7 +343,7 @@ impl RunningQuery {
                 self.with_executor(session, |executor, host, runtime| executor.finish(host, runtime))?;
             }
         }
-        if let Some(filling) = self.filling.take() {
+        if let Some(filling) = self.new_table_txn.take() {
             thread::block_on(Box::pin(session.transaction().commit_filling(Some(filling))))??;
         }
         Ok(if self.query.write_kind.is_some() { self.executor.state.writes.row_count } else { self.row_count })
@@ -351,7 +352,7 @@ impl RunningQuery {
 
 /// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
 /// foreign key actions.
-fn fills_with(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -> OpenFills {
+fn written_new_tables(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -> OpenFills {
     let (mut fills, catalog, newest) = (outer.clone(), query.catalog(), reader.reading_newest());
     let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
     for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {

@@ -28,7 +28,7 @@ use crate::{
         host::HostScope,
         protocol::{
             output::RowBuffer,
-            portal::{Portal, RuleRows, RunningStatement, Source, Tag},
+            portal::{CommandTag, Portal, RowSource, RuleSelectRows, RunningStatement},
         },
     },
 };
@@ -39,7 +39,7 @@ const CURSOR_ROWS: u64 = 1000;
 const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
 
 /// A portal's source of rows from the executor: the running query, and the rows that it has already produced.
-pub(crate) struct QueryRows {
+pub(crate) struct ExecutorRowSource {
     pub query: Arc<CachedQuery>,
     /// The running query; `None` once it has returned all its rows, unless its executor is reversible.
     pub running: Option<RunningQuery>,
@@ -56,7 +56,7 @@ pub(crate) struct BoundPlan {
     pub plan: Option<Arc<CachedPlan>>,
 }
 
-impl QueryRows {
+impl ExecutorRowSource {
     /// Creates the source of a cursor over `query`, which runs as `running`. `scroll` is an explicit SCROLL or NO SCROLL.
     pub(crate) fn of_cursor(
         query: Arc<CachedQuery>,
@@ -66,7 +66,12 @@ impl QueryRows {
     ) -> Self {
         let plan = Arc::clone(running.executor.plan());
         let rows = CursorRows::of_cursor(scroll, query.statement(), &mut running.executor, space);
-        QueryRows { query, rows, scan: Some(Box::new((plan, running.reader().clone()))), running: Some(running) }
+        ExecutorRowSource {
+            query,
+            rows,
+            scan: Some(Box::new((plan, running.reader().clone()))),
+            running: Some(running),
+        }
     }
 
     /// Returns whether no row is left to fetch.
@@ -94,7 +99,7 @@ impl QueryRows {
         if self.is_reversible() {
             return self.read_reversible(session, left, buffer);
         }
-        let (width, QueryRows { running, rows, .. }) = (self.query.column_types.len(), self);
+        let (width, ExecutorRowSource { running, rows, .. }) = (self.query.column_types.len(), self);
         if *left < 0 && !rows.is_scrollable() {
             return Err(forward_only());
         }
@@ -125,9 +130,9 @@ impl QueryRows {
         if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
     }
 
-    /// Like [`QueryRows::read_rows`], for a cursor whose executor is reversible.
+    /// Like [`ExecutorRowSource::read_rows`], for a cursor whose executor is reversible.
     fn read_reversible(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
-        let QueryRows { query, running: Some(running), rows, .. } = self else { return Ok(()) };
+        let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
         let (width, direction) =
             (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
         running.with_executor(session, |executor, host, runtime| {
@@ -194,7 +199,7 @@ impl QueryRows {
     }
 
     /// Runs MOVE. Returns the number of rows that FETCH would have returned.
-    pub(crate) fn move_over(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<u64> {
+    pub(crate) fn run_move(&mut self, session: &mut Session, motion: CursorMotion) -> SqlResult<u64> {
         if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
             return Ok((1..=self.rows.count()).contains(&self.rows.position()).into());
         }
@@ -211,7 +216,7 @@ impl QueryRows {
         let Some(mut running) = self.running.take() else { return Ok(()) };
         running.fetch_rows(session, |executor, _| self.rows.store(executor.row()).map(|()| true))?;
         running.finish(session)?;
-        session.transaction().return_sequence_values()?;
+        session.transaction().return_unused_values()?;
         session.transaction.check_schema_current(&session.catalog)
     }
 
@@ -238,7 +243,7 @@ impl Portal {
 
     /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
     /// ignored, so that the same cached plan serves every limit.
-    fn planned_demand(&self) -> Demand {
+    fn expected_row_demand(&self) -> Demand {
         if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
     }
 }
@@ -249,14 +254,14 @@ impl Session {
         let parameters = statement.parameters(&portal.params)?;
         let Some(query) = statement.queries.first() else { return Ok(BoundPlan::default()) };
         // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
-        self.transaction().admit_read()?;
+        self.transaction().propagate_read_only()?;
         if statement.has_domain_parameters {
             let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
             self.with_runtime(analysed.names(), scope, |_, runtime| {
                 Ok(analysed.check_parameters(&parameters, runtime)?)
             })?;
         }
-        let options = QueryOptions { demand: portal.planned_demand(), ..QueryOptions::default() };
+        let options = QueryOptions { demand: portal.expected_row_demand(), ..QueryOptions::default() };
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
 
@@ -270,18 +275,18 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        let mut result = RunningStatement::new(self.settings.row_shape(&portal.plan), Tag::Select);
+        let mut result = RunningStatement::new(self.settings.row_shape(&portal.plan), CommandTag::Select);
         let mut rows = CursorRows::new(
             portal.cursor.map_or(Some(false), |cursor| cursor.scroll),
             &self.transaction.cumulative.spill,
         );
         let mut shown = statement.main.filter(|_| portal.plan.fields.is_some());
-        if !matches!(portal.rule_rows, RuleRows::Discarded)
+        if !matches!(portal.rule_rows, RuleSelectRows::Discarded)
             && let Some((at, fields)) = statement.select_action()?
         {
             let types = fields.iter().map(|field| field.column_type).collect();
             result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-            (shown, portal.rule_rows) = (Some(at), RuleRows::Returned(fields));
+            (shown, portal.rule_rows) = (Some(at), RuleSelectRows::Returned(fields));
         }
         let BoundPlan { mut parameters, mut plan } = bound;
         let (mut count, mut streamed) = (0, None);
@@ -299,7 +304,7 @@ impl Session {
             let mut running = self.start_query(portal.query_to_run(query), parameters, options)?;
             if statement.is_streamed() {
                 if is_paged {
-                    running.fix_snapshot(self)?;
+                    running.pin_snapshot(self)?;
                 }
                 (streamed, portal.is_streaming) = (Some(running), true);
                 break;
@@ -318,12 +323,12 @@ impl Session {
         }
         let write_kind = statement.main_query().and_then(|query| query.write_kind).or(statement.write_kind);
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
-        result.tag = tag.map_or(Tag::Select, Tag::Fixed);
+        result.tag = tag.map_or(CommandTag::Select, CommandTag::Fixed);
         if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
             let (query, space) = (Arc::clone(query), &self.transaction.cumulative.spill);
-            result.source = Source::Query(Box::new(match (streamed, portal.cursor) {
-                (Some(running), Some(cursor)) => QueryRows::of_cursor(query, running, cursor.scroll, space),
-                (running, _) => QueryRows { query, running, rows, scan: None },
+            result.source = RowSource::Query(Box::new(match (streamed, portal.cursor) {
+                (Some(running), Some(cursor)) => ExecutorRowSource::of_cursor(query, running, cursor.scroll, space),
+                (running, _) => ExecutorRowSource { query, running, rows, scan: None },
             }));
         }
         if !portal.is_paged {
@@ -339,22 +344,22 @@ impl Session {
         most: Option<u64>,
         formats: &[Format],
     ) -> SqlResult<()> {
-        let Source::Query(source) = &mut running.source else { return Ok(()) };
+        let RowSource::Query(source) = &mut running.source else { return Ok(()) };
         let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
         source.read_rows(self, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
         if self.settings.generation != generation {
-            running.shape = self.settings.with_present_formats(&running.shape);
+            running.shape = self.settings.with_current_formats(&running.shape);
         }
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
-            running.ready.push_back(self.client_rows(&source.query, buffer, &running.shape, formats)?);
+            running.ready_batches.push_back(self.to_row_batch(&source.query, buffer, &running.shape, formats)?);
         }
         Ok(())
     }
 
     /// Converts the executor's rows to a batch of result rows, for a client that has requested the column `formats`.
     /// Some types, such as `regclass`, need the session to be formatted, so they are converted to text here.
-    pub(crate) fn client_rows(
+    pub(crate) fn to_row_batch(
         &mut self,
         query: &CachedQuery,
         rows: RowBuffer,
@@ -395,7 +400,7 @@ impl Session {
 
 impl TransactionAccess<'_> {
     /// Gives back the sequence values that the statement has reserved in advance but not used.
-    pub(crate) fn return_sequence_values(&self) -> SqlResult<()> {
+    pub(crate) fn return_unused_values(&self) -> SqlResult<()> {
         self.guard().block_on(self.backend.sequences.give_back())
     }
 }

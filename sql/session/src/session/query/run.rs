@@ -28,10 +28,10 @@ use crate::{
         Session, Step, TransactionAccess,
         functions::cumulative_statistics::count_statement,
         protocol::{
-            portal::{Portal, Progress, RunningStatement, Source, Tag},
+            portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
             step::{RowBatch, RowShape},
         },
-        transaction::State,
+        transaction::TransactionState,
         utility::{command::SchemaStatement, event_triggers::may_fire_event_triggers},
     },
 };
@@ -51,7 +51,7 @@ const LONG_SCAN_ROWS: u64 = 2048;
 
 /// Runs `work`, and interrupts it on a cancel request or a timeout. The returned future does not borrow the session,
 /// because a session is not `Sync`.
-pub(crate) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+pub(crate) fn run_interruptible<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
 where
     F: Future<Output = SqlResult<T>>,
 {
@@ -66,7 +66,7 @@ impl Session {
         }
         self.settings_editor().reload_system_settings();
         let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
-        self.backend.runs(sql, now_us, self.settings.typed.log.lock_waits_after);
+        self.backend.runs(sql, now_us, self.settings.parsed.log.lock_waits_after);
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.has_lasting_effect = false;
@@ -75,7 +75,7 @@ impl Session {
         self.transaction.routines.ddl_commands.clear();
         self.transaction.cumulative.begin_statement();
         self.deadline =
-            self.settings.typed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
+            self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
     }
 
@@ -83,14 +83,14 @@ impl Session {
     /// message. If no transaction is open either, the statement runs as a transaction of its own.
     pub(crate) async fn start_portal(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
-            self.transaction.check()?;
+            self.transaction.check_not_failed()?;
         }
         portal.started =
             statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_rows_statement(portal, last).await;
         }
-        let single = last && matches!(self.transaction.state, State::Idle);
+        let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
         let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
@@ -101,7 +101,9 @@ impl Session {
                     self.rewind(checkpoint);
                 }
                 (started, _) => {
-                    return started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single));
+                    return started
+                        .map_err(|error| self.snapshot().redacted(error))
+                        .inspect_err(|_| self.abort_after_error(single));
                 }
             }
         }
@@ -135,7 +137,7 @@ impl Session {
             }
             let sql = &portal.prepared.sql;
             match portal.plan.kind.clone() {
-                PlanKind::Empty => Ok(RunningStatement::with_tag(Tag::Empty)),
+                PlanKind::Empty => Ok(RunningStatement::with_tag(CommandTag::Empty)),
                 PlanKind::Utility => match &portal.prepared.utility {
                     Some(statement) => statement.run(self, single).await,
                     None => Err(SqlError::internal("a utility statement without its parse tree")),
@@ -145,7 +147,9 @@ impl Session {
                     None => Box::pin(self.run_control(&statement, single)).await,
                     Some(as_of_time) => Box::pin(self.run_control_as_of(&statement, single, &as_of_time)).await,
                 },
-                PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
+                PlanKind::Define(tag) => {
+                    Box::pin(self.run_schema_change(SchemaStatement::Define(sql, tag), single)).await
+                }
                 PlanKind::CreateAs(create) => {
                     self.create_as(&create, &portal.plan.param_types, &portal.params, single).await
                 }
@@ -161,8 +165,8 @@ impl Session {
                     Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
                 }
                 PlanKind::Fetch(fetch) => {
-                    let started = self.fetch_from(&fetch);
-                    self.transaction().return_sequence_values().and(started)
+                    let started = self.run_fetch(&fetch);
+                    self.transaction().return_unused_values().and(started)
                 }
                 PlanKind::Key(_) | PlanKind::Query(_) => {
                     Err(SqlError::internal("a statement about rows among the commands"))
@@ -192,7 +196,7 @@ impl Session {
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
     async fn run_rows_statement(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
-        let single = last && matches!(self.transaction.state, State::Idle);
+        let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
         loop {
             let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
@@ -206,7 +210,7 @@ impl Session {
             match &checkpoint {
                 Some(checkpoint) if is_stale || (may_retry && retries < MAX_RETRIES) => self.rewind(checkpoint),
                 _ => {
-                    self.fail(single);
+                    self.abort_after_error(single);
                     return Err(error);
                 }
             }
@@ -216,7 +220,7 @@ impl Session {
             }
             self.gateway.count_retry();
             let clock = Arc::clone(&self.gateway.config().clock);
-            guarded(self, async {
+            run_interruptible(self, async {
                 clock.sleep(pause).await;
                 Ok(())
             })
@@ -234,23 +238,23 @@ impl Session {
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
-        self.open(false)?;
+        self.open_transaction(false)?;
         if !self.catalog.holds() {
             let lease = self.catalog.held();
-            guarded(self, lease).await?;
+            run_interruptible(self, lease).await?;
         }
         let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
         if let Some(as_of_time) = &plan.as_of {
-            Box::pin(self.transaction().begin_past_statement(as_of_time, &plan)).await?;
+            Box::pin(self.transaction().begin_as_of_statement(as_of_time, &plan)).await?;
         }
-        if self.settings.typed.reads_nearest {
+        if self.settings.parsed.reads_nearest {
             Box::pin(self.transaction().begin_follower_read(&plan, single)).await?;
         }
         let started = match &plan.kind {
             PlanKind::Query(statement) => {
                 let started = self.start_in_executor(statement, portal, bound, single, is_retry);
-                let returned = self.transaction().return_sequence_values();
+                let returned = self.transaction().return_unused_values();
                 started.and_then(|running| returned.map(|()| running))
             }
             _ => self.start_key_plan(&plan, portal, single, is_retry).await,
@@ -262,8 +266,8 @@ impl Session {
             }
             other => other?,
         };
-        running.single = single;
-        if single && !running.is_reading() && self.transaction.open().is_some() {
+        running.is_autocommit = single;
+        if single && !running.is_reading() && self.transaction.as_open_mut().is_some() {
             self.transaction.check_schema_current(&self.catalog)?;
             self.commit().await?;
         }
@@ -295,9 +299,9 @@ impl Session {
         single: bool,
         is_retry: bool,
     ) -> SqlResult<RunningStatement> {
-        self.transaction().admit_plan(plan)?;
-        let newest = single && plan.as_of.is_none() && !self.open(false)?.reads_nearest;
-        if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
+        self.transaction().check_plan_access(plan)?;
+        let newest = single && plan.as_of.is_none() && !self.open_transaction(false)?.reads_nearest;
+        if newest && let Some(running) = self.run_point_get(plan, &portal.params).await? {
             return Ok(running);
         }
         let access = &mut self.transaction();
@@ -331,7 +335,9 @@ impl Session {
     pub(crate) async fn lock_and_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
         // To get a safe snapshot, a DEFERRABLE transaction waits until concurrent writers end. Wait before taking table
         // locks, which could block those writers and cause a deadlock.
-        if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
+        if !portal.plan.tables.is_empty()
+            && self.transaction.as_open_mut().is_some_and(|open| open.needs_safe_snapshot())
+        {
             self.transaction().take_safe_snapshot().boxed().await?;
         }
         let mut bound = BoundPlan::default();
@@ -343,10 +349,10 @@ impl Session {
                 thread::enter().await?;
                 bound = self.bind_plan(&statement, portal)?;
                 if let Some(plan) = bound.plan.as_ref().filter(|plan| !plan.locks.is_empty()) {
-                    entered = self.transaction.enter_fence(
+                    entered = self.transaction.try_fast_path_lock(
                         &plan.locks,
                         &catalog,
-                        portal.plan.as_of.is_some() || self.transaction.is_past(),
+                        portal.plan.as_of.is_some() || self.transaction.is_as_of(),
                         &self.catalog,
                     )?;
                 }
@@ -372,7 +378,7 @@ impl Session {
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();
-                self.open(false)?;
+                self.open_transaction(false)?;
             }
         }
         if let Some(named) = &portal.prepared.named {
@@ -393,13 +399,13 @@ impl Session {
 
     /// Runs an autocommit SELECT of one row by primary key. It reads the row's newest version, and so needs no
     /// snapshot. Returns `None` for any other plan.
-    async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
+    async fn run_point_get(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
         if read.lock.is_some() {
             return Ok(None);
         }
-        let now_us = self.open(false)?.now_us;
+        let now_us = self.open_transaction(false)?.now_us;
         let shape = self.settings.row_shape(plan);
         let env = syntax::scalar::Env { row: &[], params, now_us, settings: &shape.settings };
         let Some(keys) = keyrun::single_key(read, &env)? else { return Ok(None) };
@@ -409,7 +415,7 @@ impl Session {
             if self.transaction.isolation(&self.settings)? == Isolation::Serializable {
                 client.track_latest_read(key);
             }
-            let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
+            let value = run_interruptible(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
             if let Some(value) = value {
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
             }
@@ -418,7 +424,7 @@ impl Session {
         self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
         self.reset_after_transaction(true);
         self.transaction.tables.end(None);
-        Ok(Some(completed_with_rows(shape, rows, Tag::Select)))
+        Ok(Some(completed_with_rows(shape, rows, CommandTag::Select)))
     }
 
     /// Returns a portal's next protocol response; `None` if this Execute has no more. `left` is the remaining row
@@ -430,36 +436,36 @@ impl Session {
     ) -> SqlResult<Option<Step>> {
         loop {
             let running = match &mut portal.progress {
-                Progress::Running(running) => running,
-                Progress::Done(tag) if tag.is_empty() => return Ok(Some(Step::Empty)),
-                Progress::Done(tag) => return Ok(Some(Step::Done(tag.clone()))),
-                Progress::New | Progress::Failed => {
+                PortalState::Running(running) => running,
+                PortalState::Done(tag) if tag.is_empty() => return Ok(Some(Step::Empty)),
+                PortalState::Done(tag) => return Ok(Some(Step::Done(tag.clone()))),
+                PortalState::New | PortalState::Failed => {
                     return Err(SqlError::internal("a portal was read that does not run"));
                 }
             };
-            if let Some(mut batch) = running.ready.pop_front() {
+            if let Some(mut batch) = running.ready_batches.pop_front() {
                 if batch.is_empty() {
                     continue;
                 }
                 if *left == Some(0) {
-                    running.ready.push_front(batch);
+                    running.ready_batches.push_front(batch);
                     return Ok(Some(Step::Suspended));
                 }
                 if let Some(left) = left {
                     let rest = batch.split_off(*left as usize);
                     *left -= batch.len() as u64;
                     if !rest.is_empty() {
-                        running.ready.push_front(rest);
+                        running.ready_batches.push_front(rest);
                     }
                 }
-                running.sent += batch.len() as u64;
+                running.sent_rows += batch.len() as u64;
                 return Ok(Some(Step::Rows(batch)));
             }
             if *left == Some(0) {
                 return Ok(Some(Step::Suspended));
             }
-            let single = running.single;
-            if running.is_drained || matches!(running.source, Source::Nothing) {
+            let single = running.is_autocommit;
+            if running.is_drained || matches!(running.source, RowSource::Nothing) {
                 return self.finish_portal(portal).await.map(Some);
             }
             match self.fetch_from_source(portal, *left).await {
@@ -467,7 +473,7 @@ impl Session {
                 Ok(None) => {}
                 Err(error) => {
                     let error = self.snapshot().redacted(error);
-                    self.fail(single);
+                    self.abort_after_error(single);
                     return Err(error);
                 }
             }
@@ -481,43 +487,45 @@ impl Session {
         most: Option<u64>,
     ) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
-            let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
-            if running.sent >= LONG_SCAN_ROWS && matches!(running.source, Source::Range(_) | Source::Index(_)) {
+            let PortalState::Running(running) = &mut portal.progress else { return Ok(None) };
+            if running.sent_rows >= LONG_SCAN_ROWS
+                && matches!(running.source, RowSource::Range(_) | RowSource::Index(_))
+            {
                 thread::enter().await?;
                 self.guard().check(0)?;
             }
             match &mut running.source {
-                Source::Nothing => {}
-                Source::Query(_) | Source::Cursor { .. } => {
+                RowSource::Nothing => {}
+                RowSource::Query(_) | RowSource::Cursor { .. } => {
                     thread::enter().await?;
                     let fetched = self
                         .fetch_batch(running, most, &portal.formats)
                         .and_then(|()| self.advance_cursor(running, &portal.formats));
                     let pauses = fetched.is_err() || running.is_drained || most.is_some();
                     let access = self.transaction();
-                    fetched.and(if pauses { access.return_sequence_values() } else { access.guard().check(0) })?;
+                    fetched.and(if pauses { access.return_unused_values() } else { access.guard().check(0) })?;
                 }
-                Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
-                Source::Range(range) => {
-                    let rows = guarded(self, range.next()).await?;
+                RowSource::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
+                RowSource::Range(range) => {
+                    let rows = run_interruptible(self, range.next()).await?;
                     self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
-                    running.take(rows.map(|page| match page {
+                    running.queue_batch(rows.map(|page| match page {
                         keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
                         keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
                     }));
                 }
-                Source::Index(index) => {
-                    let rows = guarded(self, index.next()).await?;
+                RowSource::Index(index) => {
+                    let rows = run_interruptible(self, index.next()).await?;
                     self.transaction.check_schema_current(&self.catalog)?;
                     let shape = Arc::clone(&running.shape);
-                    running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
+                    running.queue_batch(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
                 }
-                Source::CopyOut(copy) => {
+                RowSource::CopyOut(copy) => {
                     let step = copy.next_step(self).await?;
                     if step.is_none() {
-                        running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
-                        running.source = Source::Nothing;
+                        running.tag = CommandTag::Fixed(format!("COPY {}", copy.count()));
+                        running.source = RowSource::Nothing;
                     }
                     return Ok(step);
                 }
@@ -528,17 +536,17 @@ impl Session {
 
     /// Completes a statement that has returned all its rows, and returns its final protocol response.
     async fn finish_portal(&mut self, portal: &mut Portal) -> SqlResult<Step> {
-        let Progress::Running(running) = &mut portal.progress else {
+        let PortalState::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
-        let (tag, single) = (running.tag(), running.single);
+        let (tag, single) = (running.tag(), running.is_autocommit);
         match portal.cursor {
             // A cursor stays open, because a later FETCH may move back.
-            Some(_) => (running.is_drained, running.sent) = (false, 0),
-            None => portal.progress = Progress::Done(tag.clone().unwrap_or_default()),
+            Some(_) => (running.is_drained, running.sent_rows) = (false, 0),
+            None => portal.progress = PortalState::Done(tag.clone().unwrap_or_default()),
         }
         // An autocommit SELECT commits here, after its last row. A write has already committed before sending rows.
-        if single && matches!(self.transaction.state, State::Open(_)) {
+        if single && matches!(self.transaction.state, TransactionState::Open(_)) {
             self.commit().await?;
         }
         if let (Some(started), Some(tag)) = (portal.started, &tag) {
@@ -608,13 +616,13 @@ fn run_key_plan<'a>(
                 let rows = access.guard().run(std::pin::pin!(keyrun::write(key_plan, &work))).await;
                 access.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
                 let rows = rows?;
-                let tag = Tag::Fixed(key_tag(key_plan, rows.count));
+                let tag = CommandTag::Fixed(key_tag(key_plan, rows.count));
                 completed_with_rows(shape, rows, tag)
             }
             PlanKind::Key(key_plan) => match access.guard().run(std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, Tag::Select),
-                keyrun::Read::Range(range) => streaming_from(shape, Source::Range(range)),
-                keyrun::Read::Index(index) => streaming_from(shape, Source::Index(index)),
+                keyrun::Read::Rows(rows) => completed_with_rows(shape, rows, CommandTag::Select),
+                keyrun::Read::Range(range) => streaming_statement(shape, RowSource::Range(range)),
+                keyrun::Read::Index(index) => streaming_statement(shape, RowSource::Index(index)),
             },
             _ => return Err(SqlError::internal("a command was run as a statement on rows")),
         };
@@ -626,10 +634,10 @@ fn run_key_plan<'a>(
 
 impl RunningStatement {
     /// Queues the next batch of result rows for the client; `None` means that there are no more.
-    fn take(&mut self, rows: Option<RowBatch>) {
+    fn queue_batch(&mut self, rows: Option<RowBatch>) {
         match rows {
-            None => self.source = Source::Nothing,
-            Some(rows) => self.ready.push_back(rows),
+            None => self.source = RowSource::Nothing,
+            Some(rows) => self.ready_batches.push_back(rows),
         }
     }
 }
@@ -640,22 +648,22 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
-pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
+pub(crate) fn completed_with_rows(shape: Arc<RowShape>, rows: keyrun::Rows, tag: CommandTag) -> RunningStatement {
     let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // A SELECT without columns still returns its rows.
-        (0, Tag::Select) => rows.count,
+        (0, CommandTag::Select) => rows.count,
         (0, _) => 0,
         (width, _) => rows.datums.len() / width,
     };
     if count > 0 {
-        running.ready = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
+        running.ready_batches = VecDeque::from([RowBatch::from_datums(shape, count, rows.datums)]);
     }
     running
 }
 
-fn streaming_from(shape: Arc<RowShape>, source: Source) -> RunningStatement {
-    RunningStatement { source, ..RunningStatement::new(shape, Tag::Select) }
+fn streaming_statement(shape: Arc<RowShape>, source: RowSource) -> RunningStatement {
+    RunningStatement { source, ..RunningStatement::new(shape, CommandTag::Select) }
 }
 
 fn key_tag(plan: &KeyPlan, count: usize) -> String {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::values::timeout;
+use super::values::parse_timeout;
 
 /// The names of the settings in [`ConnectionSettings`].
 pub(crate) const NAMES: [&str; 5] = [
@@ -38,7 +38,7 @@ impl ConnectionSettings {
             keepalive_interval: Duration::from_secs(number(interval).into()),
             keepalive_count: number(count),
             user_timeout_ms: number(user_timeout),
-            check_interval: timeout(check_interval),
+            check_interval: parse_timeout(check_interval),
         }
     }
 

@@ -19,7 +19,7 @@ impl Settings {
     }
 
     /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
-    pub(crate) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+    pub(crate) fn with_current_formats(&self, shape: &RowShape) -> Arc<RowShape> {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.format.clone() })
     }
 
@@ -30,6 +30,6 @@ impl Settings {
 
     /// Returns the options with which the statement `sql` requests table locks.
     pub(crate) fn lock_request(&self, sql: &str) -> TableLockRequest {
-        TableLockRequest { wait: true, timeout: self.typed.lock_timeout, label: locking::label(sql) }
+        TableLockRequest { wait: true, timeout: self.parsed.lock_timeout, label: locking::label(sql) }
     }
 }

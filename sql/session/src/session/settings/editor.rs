@@ -8,16 +8,17 @@ use pg::settings::SetStatement;
 
 use super::{
     SEARCH_PATH, SEED, SESSION_AUTHORIZATION, Settings, TEXT_SEARCH, default_of_ignored,
-    identity::text_search_configuration, identity_setting, ignored_settings::switch, start_options, values::seed,
+    identity::text_search_configuration, identity_setting, ignored_settings::parse_bool, start_options,
+    values::parse_seed,
 };
 use crate::session::{SettingsEditor, functions::is_transaction_mode, transaction};
 
 impl SettingsEditor<'_> {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
-    pub(crate) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+    pub(crate) fn init_settings(&mut self, startup: &Startup) -> SqlResult<()> {
         self.reload_system_settings();
         for (name, value) in self.gateway.client_access().into_iter().flat_map(ClientAccess::settings) {
-            self.settings.put(name, value);
+            self.settings.set_unchecked(name, value);
         }
         self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
         let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
@@ -35,14 +36,14 @@ impl SettingsEditor<'_> {
             };
             sources.insert(default.name.to_lowercase(), source);
         }
-        for (name, value) in start_options::all(&startup.parameters)? {
-            self.view().check_setting_privilege(&name, self.settings.actor().user)?;
+        for (name, value) in start_options::startup_settings(&startup.parameters)? {
+            self.view().check_setting_privilege(&name, self.settings.session_roles().user)?;
             self.apply_setting(&name, Some(&value), false)?;
             sources.insert(name.to_lowercase(), "client");
         }
         let locale = self.snapshot().database_locale(self.backend.database.id);
         self.settings.set_locale(locale);
-        self.settings.begin(sources);
+        self.settings.save_reset_values(sources);
         self.outbox.truncate_parameter_changes(0);
         self.outbox.add_parameter_changes(self.settings.reported());
         Ok(())
@@ -96,7 +97,7 @@ impl SettingsEditor<'_> {
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(crate) fn assign_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        self.view().check_setting(name, self.settings.actor().user)?;
+        self.view().check_setting(name, self.settings.session_roles().user)?;
         let is_configuration = name.eq_ignore_ascii_case(TEXT_SEARCH);
         let configuration = value
             .filter(|_| is_configuration)
@@ -104,7 +105,7 @@ impl SettingsEditor<'_> {
             .transpose()?;
         self.apply_setting(name, configuration.as_deref().or(value), local)?;
         if let Some(value) = value.filter(|_| name.eq_ignore_ascii_case(SEED)) {
-            self.transaction.set_seed(seed(value)?)?;
+            self.transaction.set_seed(parse_seed(value)?)?;
         }
         if !local {
             self.settings.keep_after_frames(name);
@@ -116,7 +117,7 @@ impl SettingsEditor<'_> {
     /// Changes a setting without a check of the user's privilege.
     pub fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = identity_setting(name);
-        self.transaction.before_setting(self.settings);
+        self.transaction.save_settings(self.settings);
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
                 let identity = self.view().new_identity(setting, value)?;
@@ -130,7 +131,7 @@ impl SettingsEditor<'_> {
             self.names.schema_changes += 1;
         }
         if !local {
-            self.transaction.after_setting(name, self.settings);
+            self.transaction.record_setting(name, self.settings);
         }
         Ok(())
     }
@@ -138,7 +139,7 @@ impl SettingsEditor<'_> {
     /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
     pub(crate) fn note_ignored_setting(&mut self, name: &str, value: &str) {
         let Some(default) = default_of_ignored(name) else { return };
-        let is_default = value == default || switch(value).is_some_and(|on| switch(default) == Some(on));
+        let is_default = value == default || parse_bool(value).is_some_and(|on| parse_bool(default) == Some(on));
         if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
             let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
             self.outbox.add_notice(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
@@ -148,8 +149,8 @@ impl SettingsEditor<'_> {
 
     pub(crate) fn reset_all(&mut self) {
         self.names.schema_changes += 1;
-        self.transaction.before_setting(self.settings);
-        if let Some(changed) = self.transaction.open().and_then(|open| open.settings.as_mut()) {
+        self.transaction.save_settings(self.settings);
+        if let Some(changed) = self.transaction.as_open_mut().and_then(|open| open.settings.as_mut()) {
             changed.committed.reset_all(self.settings);
         }
         let changes = self.settings.reset_all();

@@ -14,7 +14,7 @@ use catalog::{
 };
 use pg::settings::Assignment;
 
-use super::{Identity, ROLE, Settings, TEXT_SEARCH, identity_setting, needs_superuser};
+use super::{ROLE, SessionIdentity, Settings, TEXT_SEARCH, identity_setting, needs_superuser};
 use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
 /// The `pg_proc.oid` of `setseed`.
@@ -62,7 +62,7 @@ impl SessionView<'_> {
 
     /// Returns the session's roles after SET ROLE or SET SESSION AUTHORIZATION to `name`. Fails with 22023 for an
     /// unknown role, and with 42501 for one that the session may not switch to.
-    pub(super) fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<Identity> {
+    pub(super) fn new_identity(&self, setting: &str, name: Option<&str>) -> SqlResult<SessionIdentity> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
@@ -71,22 +71,22 @@ impl SessionView<'_> {
         let Some(name) = name.filter(|name| setting != ROLE || *name != "none") else {
             let role = self
                 .settings
-                .first_identity()
+                .login_identity()
                 .role
                 .filter(|role| name.is_none() && catalog.is_member(session_user, *role));
             return Ok(if setting == ROLE {
-                Identity { session_user, role }
+                SessionIdentity { session_user, role }
             } else {
-                Identity { session_user: login, role: None }
+                SessionIdentity { session_user: login, role: None }
             });
         };
         let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
         let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
         match setting {
-            ROLE if catalog.is_member(session_user, role) => Ok(Identity { session_user, role: Some(role) }),
+            ROLE if catalog.is_member(session_user, role) => Ok(SessionIdentity { session_user, role: Some(role) }),
             ROLE => Err(denied(format!("permission denied to set role \"{name}\""))),
             _ if role == login || catalog.roles().is_superuser(login) => {
-                Ok(Identity { session_user: role, role: None })
+                Ok(SessionIdentity { session_user: role, role: None })
             }
             _ => Err(denied(format!("permission denied to set session authorization \"{name}\""))),
         }
@@ -99,8 +99,8 @@ impl SettingsEditor<'_> {
     pub(crate) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
         // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
         // the saved copy would include the function's temporary values.
-        self.transaction.before_setting(self.settings);
-        let (depth, catalog) = (self.settings.frames(), self.snapshot());
+        self.transaction.save_settings(self.settings);
+        let (depth, catalog) = (self.settings.frame_depth(), self.snapshot());
         let (mut values, mut identities) = (Vec::new(), Vec::new());
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             self.view().check_setting(name, user.unwrap_or(catalog.user()))?;
@@ -127,7 +127,7 @@ impl SettingsEditor<'_> {
         let Some(parsed) = pg::parse(sql).unwrap_or_default().pop() else { return Ok(()) };
         for Assignment { name, value } in Assignment::of_routine(&parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
-            self.view().check_setting(&name, self.settings.actor().user)?;
+            self.view().check_setting(&name, self.settings.session_roles().user)?;
             let (kind, found) = match identity_setting(&name) {
                 Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH => {

@@ -68,7 +68,7 @@ const SERVER: &str = "\
     wal_buffers=4MB wal_keep_size=0 wal_level=logical wal_log_hints=off wal_segment_size=16MB";
 
 /// The type of a setting's value.
-enum Form {
+enum ValueType {
     Switch,
     Amount,
     Word(Vec<&'static str>),
@@ -80,33 +80,33 @@ enum Form {
 pub(crate) struct IgnoredSetting {
     pub name: &'static str,
     pub default: &'static str,
-    form: Form,
+    value_type: ValueType,
 }
 
 static ALL: LazyLock<Vec<IgnoredSetting>> = LazyLock::new(|| {
-    let read = |list: &'static str, form: fn(&'static str) -> (&'static str, Form)| {
+    let read = |list: &'static str, form: fn(&'static str) -> (&'static str, ValueType)| {
         list.split_ascii_whitespace().filter_map(move |item| {
             let (name, rest) = item.split_once('=')?;
             let (default, form) = form(rest);
-            Some(IgnoredSetting { name, default, form })
+            Some(IgnoredSetting { name, default, value_type: form })
         })
     };
     let words = |rest: &'static str| {
         let (default, words) = rest.split_once(':').unwrap_or((rest, ""));
-        (default, Form::Word(words.split(',').collect()))
+        (default, ValueType::Word(words.split(',').collect()))
     };
-    let mut all: Vec<IgnoredSetting> = read(SWITCHES, |rest| (rest, Form::Switch))
-        .chain(read(AMOUNTS, |rest| (rest, Form::Amount)))
+    let mut all: Vec<IgnoredSetting> = read(SWITCHES, |rest| (rest, ValueType::Switch))
+        .chain(read(AMOUNTS, |rest| (rest, ValueType::Amount)))
         .chain(read(WORDS, words))
-        .chain(read(TEXTS, |rest| (rest, Form::Text)))
-        .chain(read(SERVER, |rest| (rest, Form::Fixed)))
+        .chain(read(TEXTS, |rest| (rest, ValueType::Text)))
+        .chain(read(SERVER, |rest| (rest, ValueType::Fixed)))
         .collect();
     all.sort_by_key(|setting| setting.name);
     all
 });
 
 /// Returns all no-effect settings, sorted by name.
-pub(crate) fn all() -> &'static [IgnoredSetting] {
+pub(crate) fn all_ignored() -> &'static [IgnoredSetting] {
     &ALL
 }
 
@@ -117,22 +117,22 @@ pub(crate) fn find(name: &str) -> Option<&'static IgnoredSetting> {
 
 impl IgnoredSetting {
     /// Returns whether the setting can only be read.
-    pub(crate) fn is_fixed(&self) -> bool {
-        matches!(self.form, Form::Fixed)
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(self.value_type, ValueType::Fixed)
     }
 
     /// Returns a value as SHOW prints it; `None` if it is invalid for the setting.
-    pub(crate) fn validated(&self, value: &str) -> Option<String> {
+    pub(crate) fn canonical_value(&self, value: &str) -> Option<String> {
         let value = value.trim();
-        match &self.form {
-            Form::Text | Form::Fixed => Some(value.to_owned()),
-            Form::Switch => switch(value).map(|on| if on { "on" } else { "off" }.to_owned()),
-            Form::Word(words) => {
+        match &self.value_type {
+            ValueType::Text | ValueType::Fixed => Some(value.to_owned()),
+            ValueType::Switch => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()),
+            ValueType::Word(words) => {
                 let lower = value.to_lowercase();
-                let same = |word: &str| switch(&lower).is_some_and(|on| word == if on { "on" } else { "off" });
+                let same = |word: &str| parse_bool(&lower).is_some_and(|on| word == if on { "on" } else { "off" });
                 words.iter().find(|word| **word == lower || same(word)).map(|word| (*word).to_owned())
             }
-            Form::Amount => {
+            ValueType::Amount => {
                 let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
                 let unit = &value[digits.len()..];
                 let units = ["", "B", "kB", "MB", "GB", "TB", "us", "ms", "s", "min", "h", "d"];
@@ -144,7 +144,7 @@ impl IgnoredSetting {
 }
 
 /// Parses a boolean like PostgreSQL's `parse_bool`, which accepts unique prefixes.
-pub(crate) fn switch(value: &str) -> Option<bool> {
+pub(crate) fn parse_bool(value: &str) -> Option<bool> {
     let lower = value.to_lowercase();
     let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);
     match lower.as_str() {
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn values_are_checked() {
-        let value = |name: &str, value: &str| find(name).unwrap().validated(value);
+        let value = |name: &str, value: &str| find(name).unwrap().canonical_value(value);
         assert_eq!(value("enable_seqscan", "FALSE").as_deref(), Some("off"));
         assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
@@ -171,7 +171,8 @@ mod tests {
         assert_eq!(find("max_replication_slots").unwrap().default, replication::slots::MAX_SLOTS.to_string());
         assert_eq!(value("random_page_cost", "cheap"), None);
         assert!(
-            find("array_nulls").is_none() && all().iter().all(|setting| setting.validated(setting.default).is_some())
+            find("array_nulls").is_none()
+                && all_ignored().iter().all(|setting| setting.canonical_value(setting.default).is_some())
         );
     }
 }

@@ -61,7 +61,7 @@ impl LogSettings {
             min_duration: duration("log_min_duration_statement"),
             duration: show("log_duration") == "on",
             lock_waits_after: duration("deadlock_timeout").filter(|_| show("log_lock_waits") == "on"),
-            parameter_max_length: byte_count(show("log_parameter_max_length")),
+            parameter_max_length: parse_bytes(show("log_parameter_max_length")),
             trace_sample_rate: show(TRACE_SAMPLE_RATE).parse().unwrap_or(0.0),
         }
     }
@@ -71,14 +71,14 @@ impl LogSettings {
 const BYTE_UNITS: [(&str, usize); 4] = [("GB", 1 << 30), ("MB", 1 << 20), ("kB", 1 << 10), ("B", 1)];
 
 /// Parses a size such as `100`, `100B` or `4kB` into bytes.
-pub(crate) fn byte_count(value: &str) -> Option<usize> {
+pub(crate) fn parse_bytes(value: &str) -> Option<usize> {
     let with_unit = BYTE_UNITS.iter().find_map(|(unit, size)| Some((value.trim().strip_suffix(unit)?, *size)));
     let (number, size) = with_unit.unwrap_or((value, 1));
     number.trim().parse::<usize>().ok()?.checked_mul(size)
 }
 
 /// Formats a size as SHOW does: in the largest unit that divides it.
-pub(crate) fn shown_bytes(bytes: usize) -> String {
+pub(crate) fn format_bytes(bytes: usize) -> String {
     let unit = BYTE_UNITS.iter().find(|(_, size)| bytes > 0 && bytes.is_multiple_of(*size));
     unit.map_or_else(|| "0".to_owned(), |(name, size)| format!("{}{name}", bytes / size))
 }

@@ -37,8 +37,9 @@ use self::{
     ignored_settings::IgnoredSetting,
     log_settings::{LogSettings, TRACE_SAMPLE_RATE},
     values::{
-        check_custom_name, check_threshold, date_format, date_style, duration, interval_style, invalid, is_custom_name,
-        seed, shown_duration, timeout, unchangeable, unrecognized,
+        cannot_change_error, canonical_date_style, check_custom_name, check_threshold, date_format, duration,
+        format_duration, interval_style, invalid_value_error, is_custom_name, parse_seed, parse_timeout,
+        unknown_setting_error,
     },
 };
 
@@ -50,7 +51,7 @@ const MAX_CUSTOM: usize = 1000;
 
 /// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum SettingKind {
     /// A read-only setting, which can be shown but not changed.
     Fixed,
     /// Any text. It is stored and shown, but may have no effect here.
@@ -92,112 +93,112 @@ enum Kind {
 struct SettingDefinition {
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: SettingKind,
     reported: bool,
 }
 
 /// The name of the setting whose value `replica` turns off rules, foreign key checks and ordinary triggers.
 const REPLICATION_ROLE: &str = "session_replication_role";
 
-const BOOL: Kind = Kind::OneOf(&["on", "off"]);
+const BOOL: SettingKind = SettingKind::OneOf(&["on", "off"]);
 
-const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bool) -> SettingDefinition {
+const fn define(name: &'static str, default: &'static str, kind: SettingKind, reported: bool) -> SettingDefinition {
     SettingDefinition { name, default, kind, reported }
 }
 
 /// The built-in settings, under PostgreSQL's spelling of their names.
 const ROWS: &[SettingDefinition] = &[
-    row("application_name", "", Kind::Free, true),
-    row("client_encoding", "UTF8", Kind::Encoding, true),
-    row("DateStyle", "ISO, MDY", Kind::DateStyle, true),
-    row("default_transaction_read_only", "off", BOOL, true),
-    row("in_hot_standby", "off", Kind::Fixed, true),
-    row("integer_datetimes", "on", Kind::Fixed, true),
-    row("IntervalStyle", "postgres", Kind::OneOf(INTERVAL_STYLES), true),
-    row(IS_SUPERUSER, "on", Kind::Fixed, true),
-    row("server_encoding", "UTF8", Kind::Fixed, true),
-    row("server_version", SERVER_VERSION, Kind::Fixed, true),
-    row("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, Kind::Fixed, false),
-    row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
-    row(ROLE, "none", Kind::Fixed, false),
-    row("standard_conforming_strings", "on", Kind::DefaultOnly, true),
-    row("TimeZone", "UTC", Kind::TimeZone, true),
-    row("bytea_output", "hex", Kind::OneOf(&["hex", "escape"]), false),
-    row("extra_float_digits", "1", Kind::Integer(-15, 3), false),
-    row(SEARCH_PATH, "\"$user\", public", Kind::SearchPath, false),
-    row(TEXT_SEARCH, pg::languages::DEFAULT, Kind::TextSearch, false),
-    row("statement_timeout", "0", Kind::Duration, false),
-    row("lock_timeout", "0", Kind::Duration, false),
-    row("idle_in_transaction_session_timeout", "0", Kind::Duration, false),
-    row("idle_session_timeout", "0", Kind::Duration, false),
-    row("wal_sender_timeout", "1min", Kind::Duration, false),
-    row("client_min_messages", "notice", Kind::OneOf(MESSAGES), false),
-    row("default_transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
-    row("transaction_isolation", "read committed", Kind::OneOf(LEVELS), false),
-    row("transaction_read_only", "off", BOOL, false),
-    row("transaction_deferrable", "off", BOOL, false),
-    row("default_transaction_deferrable", "off", BOOL, false),
-    row("synchronous_commit", "on", Kind::OneOf(COMMIT_LEVELS), false),
-    row(REPLICATION_ROLE, "origin", Kind::OneOf(&["origin", "replica", "local"]), false),
-    row("row_security", "on", BOOL, false),
-    row("password_encryption", "scram-sha-256", Kind::OneOf(&["md5", "scram-sha-256"]), false),
-    row("lo_compat_privileges", "off", BOOL, false),
-    row("check_function_bodies", "on", BOOL, false),
-    row("default_table_access_method", "heap", Kind::Free, false),
-    row("default_tablespace", "", Kind::Free, false),
-    row("escape_string_warning", "on", BOOL, false),
-    row("jit", "off", BOOL, false),
-    row("max_identifier_length", "63", Kind::Fixed, false),
-    row("max_index_keys", "32", Kind::Fixed, false),
-    row("geqo", "on", BOOL, false),
-    row("xmloption", "content", Kind::OneOf(&["content", "document"]), false),
-    row("lc_collate", "C", Kind::Fixed, false),
-    row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
-    row("lc_messages", "C", Kind::Free, false),
-    row("max_connections", "100", Kind::Fixed, false),
-    row("max_wal_senders", "100", Kind::Fixed, false),
-    row("superuser_reserved_connections", "3", Kind::Fixed, false),
-    row("port", "5432", Kind::Fixed, false),
-    row("ssl", "off", Kind::Fixed, false),
-    row("max_prepared_transactions", "0", Kind::Fixed, false),
-    row("block_size", "8192", Kind::Fixed, false),
-    row("synchronize_seqscans", "on", BOOL, false),
-    row("tcp_keepalives_idle", "60", Kind::SocketOption, false),
-    row("tcp_keepalives_interval", "10", Kind::SocketOption, false),
-    row("tcp_keepalives_count", "3", Kind::SocketOption, false),
-    row("tcp_user_timeout", "0", Kind::SocketOption, false),
-    row("client_connection_check_interval", "10s", Kind::Duration, false),
-    row(WITH_OIDS, "off", Kind::DefaultOnly, false),
-    row("ssl_renegotiation_limit", "0", Kind::Integer(0, 0), false),
-    row("array_nulls", "on", Kind::DefaultOnly, false),
-    row("transform_null_equals", "off", Kind::DefaultOnly, false),
-    row("quote_all_identifiers", "off", Kind::DefaultOnly, false),
-    row("backslash_quote", "safe_encoding", Kind::DefaultOnly, false),
-    row("timezone_abbreviations", "Default", Kind::DefaultOnly, false),
-    row("xmlbinary", "base64", Kind::OneOf(&["base64", "hex"]), false),
-    row("gin_fuzzy_search_limit", "0", Kind::DefaultOnly, false),
-    row("lc_monetary", "C", Kind::CLocale, false),
-    row("lc_numeric", "C", Kind::CLocale, false),
-    row("lc_time", "C", Kind::CLocale, false),
-    row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
-    row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
-    row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
-    row(STATISTICS_TARGET, "100", Kind::Integer(1, 10_000), false),
-    row(FETCH_CONSISTENCY, "cache", Kind::OneOf(&["none", "cache", "snapshot"]), false),
-    row("track_counts", "on", Kind::DefaultOnly, false),
-    row("track_functions", "none", Kind::OneOf(&["none", "pl", "all"]), false),
-    row(SEED, "unavailable", Kind::Seed, false),
-    row("deadlock_timeout", "1s", Kind::PositiveDuration, false),
-    row("log_connections", "off", BOOL, false),
-    row("log_disconnections", "off", BOOL, false),
-    row("log_duration", "off", BOOL, false),
-    row("log_lock_waits", "off", BOOL, false),
-    row("log_min_duration_statement", "-1", Kind::DurationOrOff, false),
-    row("log_parameter_max_length", "-1", Kind::BytesOrUnlimited, false),
-    row("log_replication_commands", "off", BOOL, false),
-    row("log_statement", "none", Kind::OneOf(&["none", "ddl", "mod", "all"]), false),
-    row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
-    row(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, Kind::Fixed, false),
+    define("application_name", "", SettingKind::Free, true),
+    define("client_encoding", "UTF8", SettingKind::Encoding, true),
+    define("DateStyle", "ISO, MDY", SettingKind::DateStyle, true),
+    define("default_transaction_read_only", "off", BOOL, true),
+    define("in_hot_standby", "off", SettingKind::Fixed, true),
+    define("integer_datetimes", "on", SettingKind::Fixed, true),
+    define("IntervalStyle", "postgres", SettingKind::OneOf(INTERVAL_STYLES), true),
+    define(IS_SUPERUSER, "on", SettingKind::Fixed, true),
+    define("server_encoding", "UTF8", SettingKind::Fixed, true),
+    define("server_version", SERVER_VERSION, SettingKind::Fixed, true),
+    define("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, SettingKind::Fixed, false),
+    define(SESSION_AUTHORIZATION, "postgres", SettingKind::Fixed, true),
+    define(ROLE, "none", SettingKind::Fixed, false),
+    define("standard_conforming_strings", "on", SettingKind::DefaultOnly, true),
+    define("TimeZone", "UTC", SettingKind::TimeZone, true),
+    define("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
+    define("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
+    define(SEARCH_PATH, "\"$user\", public", SettingKind::SearchPath, false),
+    define(TEXT_SEARCH, pg::languages::DEFAULT, SettingKind::TextSearch, false),
+    define("statement_timeout", "0", SettingKind::Duration, false),
+    define("lock_timeout", "0", SettingKind::Duration, false),
+    define("idle_in_transaction_session_timeout", "0", SettingKind::Duration, false),
+    define("idle_session_timeout", "0", SettingKind::Duration, false),
+    define("wal_sender_timeout", "1min", SettingKind::Duration, false),
+    define("client_min_messages", "notice", SettingKind::OneOf(MESSAGES), false),
+    define("default_transaction_isolation", "read committed", SettingKind::OneOf(LEVELS), false),
+    define("transaction_isolation", "read committed", SettingKind::OneOf(LEVELS), false),
+    define("transaction_read_only", "off", BOOL, false),
+    define("transaction_deferrable", "off", BOOL, false),
+    define("default_transaction_deferrable", "off", BOOL, false),
+    define("synchronous_commit", "on", SettingKind::OneOf(COMMIT_LEVELS), false),
+    define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
+    define("row_security", "on", BOOL, false),
+    define("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
+    define("lo_compat_privileges", "off", BOOL, false),
+    define("check_function_bodies", "on", BOOL, false),
+    define("default_table_access_method", "heap", SettingKind::Free, false),
+    define("default_tablespace", "", SettingKind::Free, false),
+    define("escape_string_warning", "on", BOOL, false),
+    define("jit", "off", BOOL, false),
+    define("max_identifier_length", "63", SettingKind::Fixed, false),
+    define("max_index_keys", "32", SettingKind::Fixed, false),
+    define("geqo", "on", BOOL, false),
+    define("xmloption", "content", SettingKind::OneOf(&["content", "document"]), false),
+    define("lc_collate", "C", SettingKind::Fixed, false),
+    define("lc_ctype", "C.UTF-8", SettingKind::Fixed, false),
+    define("lc_messages", "C", SettingKind::Free, false),
+    define("max_connections", "100", SettingKind::Fixed, false),
+    define("max_wal_senders", "100", SettingKind::Fixed, false),
+    define("superuser_reserved_connections", "3", SettingKind::Fixed, false),
+    define("port", "5432", SettingKind::Fixed, false),
+    define("ssl", "off", SettingKind::Fixed, false),
+    define("max_prepared_transactions", "0", SettingKind::Fixed, false),
+    define("block_size", "8192", SettingKind::Fixed, false),
+    define("synchronize_seqscans", "on", BOOL, false),
+    define("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
+    define("tcp_keepalives_interval", "10", SettingKind::SocketOption, false),
+    define("tcp_keepalives_count", "3", SettingKind::SocketOption, false),
+    define("tcp_user_timeout", "0", SettingKind::SocketOption, false),
+    define("client_connection_check_interval", "10s", SettingKind::Duration, false),
+    define(WITH_OIDS, "off", SettingKind::DefaultOnly, false),
+    define("ssl_renegotiation_limit", "0", SettingKind::Integer(0, 0), false),
+    define("array_nulls", "on", SettingKind::DefaultOnly, false),
+    define("transform_null_equals", "off", SettingKind::DefaultOnly, false),
+    define("quote_all_identifiers", "off", SettingKind::DefaultOnly, false),
+    define("backslash_quote", "safe_encoding", SettingKind::DefaultOnly, false),
+    define("timezone_abbreviations", "Default", SettingKind::DefaultOnly, false),
+    define("xmlbinary", "base64", SettingKind::OneOf(&["base64", "hex"]), false),
+    define("gin_fuzzy_search_limit", "0", SettingKind::DefaultOnly, false),
+    define("lc_monetary", "C", SettingKind::CLocale, false),
+    define("lc_numeric", "C", SettingKind::CLocale, false),
+    define("lc_time", "C", SettingKind::CLocale, false),
+    define(READ_FROM, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
+    define(COLUMNAR, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
+    define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
+    define(FETCH_CONSISTENCY, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
+    define("track_counts", "on", SettingKind::DefaultOnly, false),
+    define("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
+    define(SEED, "unavailable", SettingKind::Seed, false),
+    define("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
+    define("log_connections", "off", BOOL, false),
+    define("log_disconnections", "off", BOOL, false),
+    define("log_duration", "off", BOOL, false),
+    define("log_lock_waits", "off", BOOL, false),
+    define("log_min_duration_statement", "-1", SettingKind::DurationOrOff, false),
+    define("log_parameter_max_length", "-1", SettingKind::BytesOrUnlimited, false),
+    define("log_replication_commands", "off", BOOL, false),
+    define("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
+    define(TRACE_SAMPLE_RATE, "0", SettingKind::Fraction, false),
+    define(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.
@@ -221,7 +222,7 @@ pub(super) fn needs_superuser(name: &str) -> bool {
         || descriptions::context_of(name).starts_with("superuser")
 }
 
-/// The names of the settings that show the session's [`Identity`]. Only [`Settings::switch_identity`] changes them.
+/// The names of the settings that show the session's [`SessionIdentity`]. Only [`Settings::switch_identity`] changes them.
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
@@ -271,7 +272,7 @@ const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read
 #[derive(Clone, Debug)]
 pub struct Settings {
     values: Arc<StoredValues>,
-    start: Arc<StoredValues>,
+    reset_values: Arc<StoredValues>,
     /// `pg_settings.source` of each setting that got a value at login, by its name in lower case.
     start_sources: Arc<BTreeMap<String, &'static str>>,
     /// How each custom setting with a capital letter was first spelled, by its name in lower case.
@@ -279,18 +280,18 @@ pub struct Settings {
     /// The settings for the input and output formats of values.
     pub format: FormatSettings,
     /// The parsed search path.
-    path: Arc<[String]>,
+    search_path: Arc<[String]>,
     /// The parsed values of the settings that statements read often.
-    pub(super) typed: ParsedSettings,
+    pub(super) parsed: ParsedSettings,
     /// The saved state of each running function with a SET clause or SECURITY DEFINER, the innermost last.
-    frames: Vec<Frame>,
+    frames: Vec<FunctionFrame>,
     /// The concatenated values of the settings that affect statement analysis. It is part of the plan cache's key.
     pub(super) analysis_key: Arc<str>,
     /// A counter that is incremented when a setting changes, so that caches derived from `format` can be invalidated.
     pub(super) generation: u64,
     /// The cluster-wide values set by ALTER SYSTEM, which are stored in the catalog's `Roles` record. They apply unless
     /// the session has set its own value.
-    system: Option<Arc<Roles>>,
+    system_values: Option<Arc<Roles>>,
     /// The parsed settings of the client's socket.
     pub(super) connection: ConnectionSettings,
     /// Whether LOAD has reserved the prefix `plpgsql.` for that language's own settings.
@@ -323,22 +324,22 @@ pub(super) struct ParsedSettings {
     pub log: LogSettings,
     pub track_functions: TrackFunctions,
     row_security: bool,
-    replica: bool,
+    is_replica_role: bool,
 }
 
 /// The oids of the session user (SET SESSION AUTHORIZATION) and of the role chosen by SET ROLE, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct SessionIdentity {
     pub session_user: u32,
     pub role: Option<u32>,
 }
 
 #[derive(Clone, Debug)]
-struct Frame {
+struct FunctionFrame {
     /// The oid and name of the function's owner, if it is SECURITY DEFINER.
-    user: Option<(u32, String)>,
+    definer: Option<(u32, String)>,
     /// The settings that the function's SET clauses change, with the values to restore. `None` is an inherited value.
-    outer: Vec<(String, Option<String>)>,
+    saved_values: Vec<(String, Option<String>)>,
     /// The values whose roles to restore, if a SET clause changes `role` or `session_authorization`.
     outer_roles: Option<Arc<StoredValues>>,
     /// True for a security-restricted operation, which must leave nothing behind that runs as the session's user.
@@ -348,16 +349,16 @@ struct Frame {
 /// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
 #[derive(Clone, Debug)]
 struct StoredValues {
-    rows: Vec<String>,
-    /// Whether each of `rows` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
+    builtin: Vec<String>,
+    /// Whether each of `builtin` was set by the session, its client, its role or its database. The others follow ALTER SYSTEM.
     assigned: [bool; ROWS.len()],
     custom: BTreeMap<String, String>,
-    identity: Identity,
+    identity: SessionIdentity,
 }
 
 impl StoredValues {
     fn analysis_key(&self) -> Arc<str> {
-        ANALYSIS_SETTINGS.map(|name| &*self.rows[POSITIONS[name]]).join("\0").into()
+        ANALYSIS_SETTINGS.map(|name| &*self.builtin[POSITIONS[name]]).join("\0").into()
     }
 }
 
@@ -368,12 +369,12 @@ pub struct Values(Arc<StoredValues>);
 impl Values {
     /// Applies RESET ALL: restores the values with which the session began, except for the user and the role.
     pub fn reset_all(&mut self, settings: &Settings) {
-        let old = std::mem::replace(&mut self.0, Arc::clone(&settings.start));
+        let old = std::mem::replace(&mut self.0, Arc::clone(&settings.reset_values));
         let new = Arc::make_mut(&mut self.0);
         new.identity = old.identity;
         for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
             if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
-                new.rows[at].clone_from(&old.rows[at]);
+                new.builtin[at].clone_from(&old.builtin[at]);
             }
         }
     }
@@ -390,7 +391,7 @@ impl Values {
         let stored = Arc::make_mut(&mut self.0);
         match slot_of(name) {
             Ok(SettingSlot::BuiltIn(at)) => {
-                stored.rows[at].clone_from(&settings.values.rows[at]);
+                stored.builtin[at].clone_from(&settings.values.builtin[at]);
                 stored.assigned[at] = settings.values.assigned[at];
             }
             Ok(SettingSlot::Custom(name)) => {
@@ -438,17 +439,17 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     if lower == "restrict_nonsystem_relation_kind" {
         return Err(SqlError::unsupported(format!("the setting {lower}")));
     }
-    Err(unrecognized(name))
+    Err(unknown_setting_error(name))
 }
 
 impl Default for Settings {
     fn default() -> Self {
         let default = |name: &str| ROWS[POSITIONS[name]].default;
         let values = Arc::new(StoredValues {
-            rows: ROWS.iter().map(|row| row.default.to_owned()).collect(),
+            builtin: ROWS.iter().map(|row| row.default.to_owned()).collect(),
             assigned: [false; ROWS.len()],
             custom: BTreeMap::new(),
-            identity: Identity { session_user: POSTGRES_OID, role: None },
+            identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
         let (start, format) = (Arc::clone(&values), FormatSettings::default());
@@ -467,20 +468,20 @@ impl Default for Settings {
             log: LogSettings::parse(default),
             track_functions: TrackFunctions::None,
             row_security: true,
-            replica: false,
+            is_replica_role: false,
         };
         Settings {
             analysis_key: values.analysis_key(),
             values,
-            start,
+            reset_values: start,
             start_sources: Arc::default(),
             spellings: Arc::default(),
             format,
-            path,
-            typed,
+            search_path: path,
+            parsed: typed,
             frames: Vec::new(),
             generation: 0,
-            system: None,
+            system_values: None,
             connection: ConnectionSettings::parse(default),
             reserves_plpgsql: false,
         }
@@ -489,33 +490,38 @@ impl Default for Settings {
 
 impl Settings {
     /// Makes the current values the session's initial values, to which RESET returns.
-    pub(super) fn begin(&mut self, sources: BTreeMap<String, &'static str>) {
-        self.start = Arc::clone(&self.values);
+    pub(super) fn save_reset_values(&mut self, sources: BTreeMap<String, &'static str>) {
+        self.reset_values = Arc::clone(&self.values);
         self.start_sources = Arc::new(sources);
     }
     /// Returns where a setting's initial value came from, in the words of `pg_settings.source`.
     pub(super) fn start_source(&self, name: &str) -> &'static str {
-        let is_of_cluster = self.system.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
+        let is_of_cluster = self.system_values.as_ref().is_some_and(|roles| roles.system_settings.contains_key(name));
         let fallback = if is_of_cluster { "configuration file" } else { "default" };
         self.start_sources.get(&name.to_lowercase()).copied().unwrap_or(fallback)
     }
-    pub(super) fn identity(&self) -> Identity {
+    pub(super) fn identity(&self) -> SessionIdentity {
         self.values.identity
     }
-    pub(super) fn first_identity(&self) -> Identity {
-        self.start.identity
+    pub(super) fn login_identity(&self) -> SessionIdentity {
+        self.reset_values.identity
     }
     /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
     pub(super) fn definer(&self) -> Option<&(u32, String)> {
-        self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
+        self.frames.iter().rev().find_map(|frame| frame.definer.as_ref())
     }
-    pub(super) fn actor(&self) -> SessionRoles {
-        let Identity { session_user, role } = self.identity();
+    pub(super) fn session_roles(&self) -> SessionRoles {
+        let SessionIdentity { session_user, role } = self.identity();
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
-        SessionRoles { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
+        SessionRoles {
+            user,
+            session_user,
+            row_security: self.parsed.row_security,
+            replica: self.parsed.is_replica_role,
+        }
     }
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
-    pub(super) fn switch_identity(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
+    pub(super) fn switch_identity(&mut self, identity: SessionIdentity, roles: &Roles) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).identity = identity;
         let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
         let shown = [
@@ -534,7 +540,7 @@ impl Settings {
         self.frames.iter().any(|frame| frame.is_restricted)
     }
     /// Returns the number of running functions with a SET clause or SECURITY DEFINER.
-    pub(super) fn frames(&self) -> usize {
+    pub(super) fn frame_depth(&self) -> usize {
         self.frames.len()
     }
     /// Applies a function's SET clauses and SECURITY DEFINER user. Even after an error, the caller must undo them with
@@ -546,12 +552,12 @@ impl Settings {
         };
         let outer = settings.iter().map(|(name, _)| ((*name).to_owned(), own_value(name)));
         let outer = outer.collect();
-        self.frames.push(Frame { user, outer, outer_roles: None, is_restricted: false });
+        self.frames.push(FunctionFrame { definer: user, saved_values: outer, outer_roles: None, is_restricted: false });
         self.update_user_names();
         settings.iter().try_for_each(|(name, value)| self.set(name, value).map(drop))
     }
     /// Like `switch_identity`, until the innermost running function returns.
-    pub(super) fn switch_identity_in_frame(&mut self, identity: Identity, roles: &Roles) {
+    pub(super) fn switch_identity_in_frame(&mut self, identity: SessionIdentity, roles: &Roles) {
         if let Some(frame) = self.frames.last_mut() {
             frame.outer_roles.get_or_insert_with(|| Arc::clone(&self.values));
         }
@@ -565,16 +571,16 @@ impl Settings {
         {
             // Restore the values from before the function's SET clauses. Ignore errors: if a setting cannot be
             // restored, the SET clause could not change it either.
-            for (name, value) in &frame.outer {
+            for (name, value) in &frame.saved_values {
                 match value {
                     Some(value) => drop(self.set(name, value)),
-                    None => self.inherit(name),
+                    None => self.inherit_system_value(name),
                 }
             }
             if let Some(outer) = frame.outer_roles {
                 Arc::make_mut(&mut self.values).identity = outer.identity;
                 for at in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER].map(|name| POSITIONS[name]) {
-                    self.store(at, outer.rows[at].clone());
+                    self.store(at, outer.builtin[at].clone());
                 }
             }
             self.update_user_names();
@@ -583,19 +589,19 @@ impl Settings {
     /// Lets a setting's current value outlast the SET clauses of the running functions, as SET without LOCAL does.
     pub(super) fn keep_after_frames(&mut self, name: &str) {
         for frame in &mut self.frames {
-            frame.outer.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
+            frame.saved_values.retain(|(saved_name, _)| !saved_name.eq_ignore_ascii_case(name));
             frame.outer_roles.take_if(|_| identity_setting(name).is_some());
         }
     }
 
     fn update_user_names(&mut self) {
-        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.rows[POSITIONS[name]].as_str());
+        let [session, role] = [SESSION_AUTHORIZATION, ROLE].map(|name| self.values.builtin[POSITIONS[name]].as_str());
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
     /// Returns the name and value of each setting that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
-        let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
+        let reported = ROWS.iter().zip(&self.values.builtin).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
     }
     /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
@@ -618,10 +624,10 @@ impl Settings {
     /// Returns a setting's value as SHOW prints it. Fails with 42704 for an unknown setting.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match slot_of(name)? {
-            SettingSlot::BuiltIn(at) => Ok(&self.values.rows[at]),
+            SettingSlot::BuiltIn(at) => Ok(&self.values.builtin[at]),
             SettingSlot::Custom(key) => {
                 let value = self.values.custom.get(&key).map(String::as_str);
-                value.or_else(|| pg::extensions::default_setting(&key)).ok_or_else(|| unrecognized(name))
+                value.or_else(|| pg::extensions::default_setting(&key)).ok_or_else(|| unknown_setting_error(name))
             }
             SettingSlot::Ignored(ignored) => {
                 Ok(self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
@@ -630,18 +636,18 @@ impl Settings {
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted, but not those of extensions.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
+        let rows = ROWS.iter().zip(&self.values.builtin).map(|(row, value)| (row.name, value.as_str()));
         let ignored = |ignored: &'static IgnoredSetting| {
             (ignored.name, self.values.custom.get(ignored.name).map_or(ignored.default, String::as_str))
         };
-        let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(ignored)).collect();
+        let mut all: Vec<_> = rows.chain(ignored_settings::all_ignored().iter().map(ignored)).collect();
         all.extend(pg::extensions::settings().map(|(name, default)| (name, self.show(name).unwrap_or(default))));
         all.retain(|(name, _)| !flags_of(name).any(|flag| flag == "NO_SHOW_ALL"));
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
     /// Returns the settings that EXPLAIN (SETTINGS) lists: those of the planner that do not have their defaults.
-    pub(super) fn of_planner(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn changed_for_planner(&self) -> Vec<(&'static str, String)> {
         let default = Settings::default();
         let is_listed = |name: &str, value: &str| {
             (name == COLUMNAR || flags_of(name).any(|flag| flag == "EXPLAIN")) && default.show(name).ok() != Some(value)
@@ -665,7 +671,7 @@ impl Settings {
         check_custom_name(name, self.reserves_plpgsql)?;
         match slot_of(name)? {
             SettingSlot::BuiltIn(at) => {
-                let value = self.validated(&ROWS[at], value)?;
+                let value = self.canonical_value(&ROWS[at], value)?;
                 if !self.values.assigned[at] {
                     Arc::make_mut(&mut self.values).assigned[at] = true;
                 }
@@ -684,7 +690,8 @@ impl Settings {
                 }
                 let is_choice = |choice: &&str| value.eq_ignore_ascii_case(choice);
                 if key == VARIABLE_CONFLICT && !["", "error", "use_variable", "use_column"].iter().any(is_choice) {
-                    return Err(invalid(&key, value).with_hint("Available values: error, use_variable, use_column."));
+                    return Err(invalid_value_error(&key, value)
+                        .with_hint("Available values: error, use_variable, use_column."));
                 }
                 if pg::extensions::default_setting(&key).is_some() {
                     check_threshold(&key, value)?;
@@ -692,10 +699,11 @@ impl Settings {
                 self.store_custom(key, name, value.to_owned());
                 Ok(None)
             }
-            SettingSlot::Ignored(ignored) if ignored.is_fixed() => Err(unchangeable(ignored.name)),
+            SettingSlot::Ignored(ignored) if ignored.is_read_only() => Err(cannot_change_error(ignored.name)),
             SettingSlot::Ignored(ignored) => {
-                let value =
-                    ignored.validated(value).ok_or_else(|| with_choices(ignored.name, invalid(ignored.name, value)))?;
+                let value = ignored
+                    .canonical_value(value)
+                    .ok_or_else(|| with_choices(ignored.name, invalid_value_error(ignored.name, value)))?;
                 let value = canonical_amount(ignored.name, &value)?;
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
                 self.share_custom_settings();
@@ -704,26 +712,27 @@ impl Settings {
         }
     }
     /// Overwrites a built-in setting without validation, with a value that comes from the node or the transaction.
-    pub(super) fn put(&mut self, name: &str, value: String) {
+    pub(super) fn set_unchecked(&mut self, name: &str, value: String) {
         if let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) {
-            Arc::make_mut(&mut self.values).rows[at] = value;
+            Arc::make_mut(&mut self.values).builtin[at] = value;
         }
     }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         check_custom_name(name, self.reserves_plpgsql)?;
         match slot_of(name)? {
-            SettingSlot::BuiltIn(at) if ROWS[at].kind == Kind::Fixed => Err(unchangeable(ROWS[at].name)),
-            SettingSlot::Ignored(ignored) if ignored.is_fixed() => Err(unchangeable(ignored.name)),
-            SettingSlot::BuiltIn(at) => Ok(self.store_from(&Arc::clone(&self.start), at)),
+            SettingSlot::BuiltIn(at) if ROWS[at].kind == SettingKind::Fixed => Err(cannot_change_error(ROWS[at].name)),
+            SettingSlot::Ignored(ignored) if ignored.is_read_only() => Err(cannot_change_error(ignored.name)),
+            SettingSlot::BuiltIn(at) => Ok(self.restore_one(&Arc::clone(&self.reset_values), at)),
             SettingSlot::Custom(key) => {
-                let value = self.start.custom.get(&key).cloned();
+                let value = self.reset_values.custom.get(&key).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&key).map(str::to_owned));
                 self.store_custom(key, name, value.unwrap_or_default());
                 Ok(None)
             }
             SettingSlot::Ignored(ignored) => {
-                let value = self.start.custom.get(ignored.name).map_or(ignored.default, String::as_str).to_owned();
+                let value =
+                    self.reset_values.custom.get(ignored.name).map_or(ignored.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).custom.insert(ignored.name.to_owned(), value);
                 self.share_custom_settings();
                 Ok(None)
@@ -732,7 +741,7 @@ impl Settings {
     }
     /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
-        let mut start = Values(Arc::clone(&self.start));
+        let mut start = Values(Arc::clone(&self.reset_values));
         start.copy_setting(SESSION_AUTHORIZATION, self);
         self.restore(&start)
     }
@@ -754,18 +763,18 @@ impl Settings {
             *value = values.0.custom.get(name).map_or(default, String::as_str).to_owned();
         }
         self.share_custom_settings();
-        self.store_all(&values.0)
+        self.restore_all(&values.0)
     }
     /// Removes the custom settings that `values` lacks. A rollback only empties them.
-    pub(super) fn remove_newer_than(&mut self, values: &Values) {
+    pub(super) fn remove_custom_not_in(&mut self, values: &Values) {
         if self.values.custom.len() > values.0.custom.len() {
             Arc::make_mut(&mut self.values).custom.retain(|name, _| values.0.custom.contains_key(name));
             self.share_custom_settings();
         }
     }
     /// Returns the schema names in `search_path`, including those of schemas that do not exist.
-    pub(super) fn path(&self) -> &Arc<[String]> {
-        &self.path
+    pub(super) fn search_path(&self) -> &Arc<[String]> {
+        &self.search_path
     }
     /// Returns whether a boolean setting is on.
     pub fn is_on(&self, name: &str) -> bool {
@@ -791,7 +800,7 @@ impl Settings {
     fn share_custom_settings(&mut self) {
         let mut all = self.values.custom.clone();
         let of_xml =
-            ["xmlbinary", "xmloption"].map(|name| (&ROWS[POSITIONS[name]], &self.values.rows[POSITIONS[name]]));
+            ["xmlbinary", "xmloption"].map(|name| (&ROWS[POSITIONS[name]], &self.values.builtin[POSITIONS[name]]));
         let changed = of_xml.into_iter().filter(|(row, value)| row.default != value.as_str());
         all.extend(changed.map(|(row, value)| (row.name.to_owned(), value.clone())));
         if all != *self.format.extensions {
@@ -807,49 +816,49 @@ impl Settings {
     }
 
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
-        if self.values.rows[at] == value {
+        if self.values.builtin[at] == value {
             return None;
         }
-        Arc::make_mut(&mut self.values).rows[at] = value;
+        Arc::make_mut(&mut self.values).builtin[at] = value;
         self.generation += 1;
         if ANALYSIS_SETTINGS.contains(&ROWS[at].name) {
             self.analysis_key = self.values.analysis_key();
         }
-        let value = &self.values.rows[at].clone();
+        let value = &self.values.builtin[at].clone();
         match ROWS[at].name {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
-            SEARCH_PATH => self.path = oids::split_list(value).into(),
+            SEARCH_PATH => self.search_path = oids::split_list(value).into(),
             ROLE | SESSION_AUTHORIZATION => self.update_user_names(),
-            REPLICATION_ROLE => self.typed.replica = value == "replica",
-            "row_security" => self.typed.row_security = value == "on",
+            REPLICATION_ROLE => self.parsed.is_replica_role = value == "replica",
+            "row_security" => self.parsed.row_security = value == "on",
             "client_encoding" => {
-                self.typed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
+                self.parsed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
             }
-            "statement_timeout" => self.typed.statement_timeout = timeout(value),
-            "idle_session_timeout" => self.typed.idle_session_timeout = timeout(value),
-            "lock_timeout" => self.typed.lock_timeout = timeout(value),
-            "idle_in_transaction_session_timeout" => self.typed.idle_in_transaction_timeout = timeout(value),
+            "statement_timeout" => self.parsed.statement_timeout = parse_timeout(value),
+            "idle_session_timeout" => self.parsed.idle_session_timeout = parse_timeout(value),
+            "lock_timeout" => self.parsed.lock_timeout = parse_timeout(value),
+            "idle_in_transaction_session_timeout" => self.parsed.idle_in_transaction_timeout = parse_timeout(value),
             "default_transaction_isolation" => {
-                self.typed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
+                self.parsed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
             }
-            "default_transaction_deferrable" => self.typed.default_deferrable = value == "on",
-            "default_transaction_read_only" => self.typed.default_read_only = value == "on",
-            COLUMNAR => self.typed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
+            "default_transaction_deferrable" => self.parsed.default_deferrable = value == "on",
+            "default_transaction_read_only" => self.parsed.default_read_only = value == "on",
+            COLUMNAR => self.parsed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
             "plan_cache_mode" => {
-                self.typed.plan_cache_mode = match value.as_str() {
+                self.parsed.plan_cache_mode = match value.as_str() {
                     "force_generic_plan" => PlanCacheMode::ForceGeneric,
                     "force_custom_plan" => PlanCacheMode::ForceCustom,
                     _ => PlanCacheMode::Auto,
                 }
             }
             "track_functions" => {
-                self.typed.track_functions = match value.as_str() {
+                self.parsed.track_functions = match value.as_str() {
                     "pl" => TrackFunctions::Procedural,
                     "all" => TrackFunctions::All,
                     _ => TrackFunctions::None,
                 }
             }
-            READ_FROM => self.typed.reads_nearest = value == "nearest",
+            READ_FROM => self.parsed.reads_nearest = value == "nearest",
             "DateStyle" => self.format.date_format = date_format(value),
             "IntervalStyle" => self.format.interval_style = interval_style(value),
             TEXT_SEARCH => self.format.text_search = value.as_str().into(),
@@ -857,39 +866,40 @@ impl Settings {
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
             name if log_settings::NAMES.contains(&name) => {
-                self.typed.log = LogSettings::parse(|name| self.values.rows[POSITIONS[name]].as_str());
+                self.parsed.log = LogSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
             name if connection_settings::NAMES.contains(&name) => {
-                self.connection = ConnectionSettings::parse(|name| self.values.rows[POSITIONS[name]].as_str());
+                self.connection = ConnectionSettings::parse(|name| self.values.builtin[POSITIONS[name]].as_str());
             }
             _ => {}
         }
         ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
     }
 
-    fn validated(&self, row: &SettingDefinition, value: &str) -> SqlResult<String> {
-        let invalid = || invalid(row.name, value);
+    fn canonical_value(&self, row: &SettingDefinition, value: &str) -> SqlResult<String> {
+        let invalid = || invalid_value_error(row.name, value);
         Ok(match row.kind {
-            Kind::Fixed => return Err(unchangeable(row.name)),
-            Kind::Free => value.to_owned(),
-            Kind::Seed => seed(value).map(|_| row.default.to_owned())?,
-            Kind::DefaultOnly if row.name == WITH_OIDS && ignored_settings::switch(value) == Some(true) => {
+            SettingKind::Fixed => return Err(cannot_change_error(row.name)),
+            SettingKind::Free => value.to_owned(),
+            SettingKind::Seed => parse_seed(value).map(|_| row.default.to_owned())?,
+            SettingKind::DefaultOnly if row.name == WITH_OIDS && ignored_settings::parse_bool(value) == Some(true) => {
                 return Err(SqlError::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
                     "tables declared WITH OIDS are not supported",
                 ));
             }
-            Kind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
-            Kind::DefaultOnly | Kind::CLocale => {
-                let is_same = |on| ignored_settings::switch(row.default) == Some(on);
-                if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::switch(value).is_some_and(is_same) {
+            SettingKind::CLocale if ["C", "POSIX", "C.UTF-8", "C.utf8"].contains(&value) => value.to_owned(),
+            SettingKind::DefaultOnly | SettingKind::CLocale => {
+                let is_same = |on| ignored_settings::parse_bool(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::parse_bool(value).is_some_and(is_same)
+                {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
                 }
                 row.default.to_owned()
             }
-            Kind::OneOf(words) => {
+            SettingKind::OneOf(words) => {
                 let lower = value.to_lowercase();
-                let word = match (ignored_settings::switch(value), lower.as_str()) {
+                let word = match (ignored_settings::parse_bool(value), lower.as_str()) {
                     (Some(on), _) => ["off", "on"][usize::from(on)],
                     (_, "debug") => "debug2",
                     (_, other) => other,
@@ -900,7 +910,7 @@ impl Settings {
                 }
                 word.to_owned()
             }
-            Kind::Integer(min, max) => {
+            SettingKind::Integer(min, max) => {
                 let number: i32 = value.trim().parse().map_err(|_| invalid())?;
                 if !(min..=max).contains(&number) {
                     let message =
@@ -909,28 +919,30 @@ impl Settings {
                 }
                 number.to_string()
             }
-            Kind::DurationOrOff | Kind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
-            Kind::PositiveDuration if duration(value) == Some(0) => {
+            SettingKind::DurationOrOff | SettingKind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
+            SettingKind::PositiveDuration if duration(value) == Some(0) => {
                 let message =
                     format!("0 ms is outside the valid range for parameter \"{}\" (1 .. {})", row.name, i32::MAX);
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
-            Kind::Duration | Kind::PositiveDuration | Kind::DurationOrOff => {
-                shown_duration(duration(value).ok_or_else(invalid)?)
+            SettingKind::Duration | SettingKind::PositiveDuration | SettingKind::DurationOrOff => {
+                format_duration(duration(value).ok_or_else(invalid)?)
             }
-            Kind::SocketOption => {
+            SettingKind::SocketOption => {
                 let unit = DESCRIBED.get(row.name).map_or("", |description| description.unit);
                 let number = in_unit(&canonical_amount(row.name, value.trim())?, unit);
                 if number.trim_start_matches('-') == "0" { row.default.to_owned() } else { number }
             }
-            Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
-            Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
-            Kind::TimeZone => time_zone::canonical_name(value)?,
-            Kind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
-            Kind::SearchPath if oids::is_list(value) => value.to_owned(),
-            Kind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
-            Kind::TextSearch => pg::languages::named(value).unwrap_or(value).to_owned(),
-            Kind::DateStyle => date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
+            SettingKind::BytesOrUnlimited => {
+                log_settings::format_bytes(log_settings::parse_bytes(value).ok_or_else(invalid)?)
+            }
+            SettingKind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
+            SettingKind::TimeZone => time_zone::canonical_name(value)?,
+            SettingKind::Encoding => pg::Encoding::named(value)?.ok_or_else(invalid)?.name().to_owned(),
+            SettingKind::SearchPath if oids::is_list(value) => value.to_owned(),
+            SettingKind::SearchPath => return Err(invalid().with_detail("List syntax is invalid.")),
+            SettingKind::TextSearch => pg::languages::named(value).unwrap_or(value).to_owned(),
+            SettingKind::DateStyle => canonical_date_style(value, self.show("DateStyle")?).ok_or_else(invalid)?,
         })
     }
 }

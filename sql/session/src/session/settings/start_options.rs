@@ -3,12 +3,12 @@
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 
-use super::ignored_settings::switch;
+use super::ignored_settings::parse_bool;
 
 /// Parses the startup parameter `replication`, and returns whether it asks for logical replication. Fails with
 /// 0A000 if it asks for physical replication, and with 22023 for an invalid value.
 pub fn asks_for_replication(value: &str) -> SqlResult<bool> {
-    match switch(value) {
+    match parse_bool(value) {
         None if value == "database" => Ok(true),
         Some(false) => Ok(false),
         Some(true) => Err(SqlError::unsupported("a connection for physical replication")
@@ -21,23 +21,23 @@ pub fn asks_for_replication(value: &str) -> SqlResult<bool> {
 }
 
 /// The settings of a startup packet in the order in which they apply: those of `options` first.
-pub(crate) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, String)>> {
+pub(crate) fn startup_settings(parameters: &[(String, String)]) -> SqlResult<Vec<(String, String)>> {
     let (options, named): (Vec<_>, Vec<_>) = parameters.iter().cloned().partition(|(name, _)| name == "options");
-    let options = options.iter().map(|(_, options)| settings(options)).collect::<SqlResult<Vec<_>>>()?;
+    let options = options.iter().map(|(_, options)| parse_options(options)).collect::<SqlResult<Vec<_>>>()?;
     Ok(options.into_iter().flatten().chain(named).collect())
 }
 
 /// Parses `options` into its settings, in order. Fails with 0A000 for a server switch other than `-c name=value` or
 /// `--name=value`, and with 42601 for anything malformed.
-fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
-    let mut words = words(options).into_iter();
+fn parse_options(options: &str) -> SqlResult<Vec<(String, String)>> {
+    let mut words = split_words(options).into_iter();
     let mut settings = Vec::new();
     while let Some(word) = words.next() {
         let assignment = match (word.strip_prefix("--"), word.strip_prefix("-c")) {
             (Some(long), _) => long.to_owned(),
-            (None, Some("")) => words.next().ok_or_else(|| invalid(&word))?,
+            (None, Some("")) => words.next().ok_or_else(|| invalid_option_error(&word))?,
             (None, Some(joined)) => joined.to_owned(),
-            (None, None) => return Err(invalid(&word)),
+            (None, None) => return Err(invalid_option_error(&word)),
         };
         let Some((name, value)) = assignment.split_once('=') else {
             let switch = if word.starts_with("--") { "--" } else { "-c " };
@@ -48,7 +48,7 @@ fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
     Ok(settings)
 }
 
-fn invalid(word: &str) -> SqlError {
+fn invalid_option_error(word: &str) -> SqlError {
     let is_switch = word.strip_prefix('-').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_alphabetic()));
     if is_switch && word != "-c" {
         return SqlError::unsupported(format!("the start-up switch {word}")).with_hint("Settings are -c name=value.");
@@ -57,7 +57,7 @@ fn invalid(word: &str) -> SqlError {
 }
 
 /// Splits `options` at blanks. A backslash escapes the next character.
-fn words(options: &str) -> Vec<String> {
+fn split_words(options: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut characters = options.chars();
     while let Some(character) = characters.next() {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     fn read(options: &str) -> Vec<(String, String)> {
-        settings(options).unwrap()
+        parse_options(options).unwrap()
     }
 
     fn pairs(expected: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -106,7 +106,7 @@ mod tests {
             ("geqo=off", SqlState::SYNTAX_ERROR),
             ("-F", SqlState::FEATURE_NOT_SUPPORTED),
         ] {
-            assert_eq!(settings(options).unwrap_err().sqlstate, expected, "{options}");
+            assert_eq!(parse_options(options).unwrap_err().sqlstate, expected, "{options}");
         }
     }
 }

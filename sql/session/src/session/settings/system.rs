@@ -11,7 +11,7 @@ use proto::version::Feature;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    IGNORED, Kind, ROWS, SettingDefinition, SettingSlot, Settings, StoredValues, log_settings, slot_of,
+    IGNORED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, log_settings, slot_of,
     values::duration_or_off,
 };
 use crate::session::functions::is_transaction_mode;
@@ -20,7 +20,8 @@ impl SettingDefinition {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,
     /// nor those that belong to one transaction or to one client's byte stream.
     fn is_system_wide(&self) -> bool {
-        let is_settable = !matches!(self.kind, Kind::Fixed | Kind::Seed | Kind::Encoding) || self.name == KEEP_TIME;
+        let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
+            || self.name == KEEP_TIME;
         is_settable && !IGNORED.contains(&self.name) && !is_transaction_mode(self.name)
     }
 }
@@ -48,7 +49,7 @@ impl SystemAssignment {
         };
         let checked = |value: &str| match row.name {
             KEEP_TIME => duration_or_off(row.name, value),
-            _ => Settings::default().validated(row, value),
+            _ => Settings::default().canonical_value(row, value),
         };
         Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
     }
@@ -64,35 +65,35 @@ impl Settings {
     /// Applies the current values of ALTER SYSTEM, which are stored in the catalog record `roles`. Returns `None` if they
     /// are unchanged, and otherwise the changes to report.
     pub(in crate::session) fn reload(&mut self, roles: &Arc<Roles>) -> Option<Vec<(String, String)>> {
-        if self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
+        if self.system_values.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
             return None;
         }
-        let is_same = match self.system.replace(Arc::clone(roles)) {
+        let is_same = match self.system_values.replace(Arc::clone(roles)) {
             Some(before) => before.system_settings == roles.system_settings,
             None => roles.system_settings.is_empty(),
         };
-        (!is_same).then(|| self.store_all(&Arc::clone(&self.values)))
+        (!is_same).then(|| self.restore_all(&Arc::clone(&self.values)))
     }
 
     /// Gives all built-in settings their values in `saved`, and returns the changes to report.
-    pub(super) fn store_all(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
+    pub(super) fn restore_all(&mut self, saved: &StoredValues) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).assigned = saved.assigned;
-        let is_changed = |at: &usize| self.values.rows[*at] != self.value_in(saved, *at);
+        let is_changed = |at: &usize| self.values.builtin[*at] != self.saved_value(saved, *at);
         let changed = Vec::from_iter((0..ROWS.len()).filter(is_changed));
-        changed.into_iter().filter_map(|at| self.store_from(saved, at)).collect()
+        changed.into_iter().filter_map(|at| self.restore_one(saved, at)).collect()
     }
 
     /// Gives the setting at this index of [`ROWS`] its value in `saved`, and returns the change to report.
-    pub(super) fn store_from(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
+    pub(super) fn restore_one(&mut self, saved: &StoredValues, at: usize) -> Option<(String, String)> {
         if self.values.assigned[at] != saved.assigned[at] {
             Arc::make_mut(&mut self.values).assigned[at] = saved.assigned[at];
         }
-        let value = self.value_in(saved, at).to_owned();
+        let value = self.saved_value(saved, at).to_owned();
         self.store(at, value)
     }
 
     /// Makes a built-in setting follow ALTER SYSTEM again.
-    pub(super) fn inherit(&mut self, name: &str) {
+    pub(super) fn inherit_system_value(&mut self, name: &str) {
         let Ok(SettingSlot::BuiltIn(at)) = slot_of(name) else { return };
         if self.values.assigned[at] {
             Arc::make_mut(&mut self.values).assigned[at] = false;
@@ -102,12 +103,12 @@ impl Settings {
     }
 
     fn system_value(&self, row: &SettingDefinition) -> Option<&str> {
-        self.system.as_ref()?.system_settings.get(row.name).map(String::as_str)
+        self.system_values.as_ref()?.system_settings.get(row.name).map(String::as_str)
     }
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed it.
-    fn value_in<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
-        let (row, stored) = (&ROWS[at], saved.rows[at].as_str());
+    fn saved_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
+        let (row, stored) = (&ROWS[at], saved.builtin[at].as_str());
         if saved.assigned[at] {
             return stored;
         }
@@ -137,7 +138,7 @@ mod tests {
     #[test]
     fn a_session_follows_the_system_unless_it_has_its_own_value() {
         let mut settings = Settings::default();
-        let seconds = |settings: &Settings| settings.typed.lock_timeout.as_ref().map(Duration::as_secs);
+        let seconds = |settings: &Settings| settings.parsed.lock_timeout.as_ref().map(Duration::as_secs);
         let before = settings.values();
         let changes = alter_system(&mut settings, &[("lock_timeout", "2000"), ("timezone", "asia/tokyo")]);
         assert_eq!(changes, Some(vec![("TimeZone".to_owned(), "Asia/Tokyo".to_owned())]));

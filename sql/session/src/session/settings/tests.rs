@@ -14,10 +14,10 @@ fn every_setting_of_postgresql_says_who_may_change_it() {
 
 fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
     let mut settings = Settings::default();
-    for (name, value) in super::start_options::all(startup)? {
+    for (name, value) in super::start_options::startup_settings(startup)? {
         settings.set(&name, &value)?;
     }
-    settings.begin(BTreeMap::new());
+    settings.save_reset_values(BTreeMap::new());
     Ok(settings)
 }
 
@@ -31,7 +31,7 @@ fn values_are_checked_and_reported() {
     assert_eq!(settings.set("server_version", "9").unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
     assert_eq!(settings.show("nonsense").unwrap_err().sqlstate, SqlState::UNDEFINED_OBJECT);
     settings.set("statement_timeout", "2s").unwrap();
-    assert_eq!(settings.typed.statement_timeout, Some(Duration::from_secs(2)));
+    assert_eq!(settings.parsed.statement_timeout, Some(Duration::from_secs(2)));
     assert_eq!(settings.set("DateStyle", "ISO, DMY").unwrap().unwrap().1, "ISO, DMY");
     settings.reset_all();
     assert_eq!(settings.show("TimeZone").unwrap(), "Europe/Vienna");

@@ -14,7 +14,7 @@ const PLPGSQL_SETTINGS: [&str; 5] =
     ["check_asserts", "extra_errors", "extra_warnings", "print_strict_params", "variable_conflict"];
 
 /// Returns the error 42704 for an unknown setting.
-pub(crate) fn unrecognized(name: &str) -> SqlError {
+pub(crate) fn unknown_setting_error(name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
@@ -49,19 +49,19 @@ pub(crate) fn check_custom_name(name: &str, reserves_plpgsql: bool) -> SqlResult
 }
 
 /// Parses a value of `seed`. Fails with 22023 unless it is a number from -1 to 1.
-pub(crate) fn seed(value: &str) -> SqlResult<f64> {
+pub(crate) fn parse_seed(value: &str) -> SqlResult<f64> {
     match value.trim().parse::<f64>() {
         Ok(number) if (-1.0..=1.0).contains(&number) => Ok(number),
         Ok(number) => {
             let message = format!("{number} is outside the valid range for parameter \"seed\" (-1 .. 1)");
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
-        Err(_) => Err(invalid("seed", value)),
+        Err(_) => Err(invalid_value_error("seed", value)),
     }
 }
 
 /// Returns the error 55P02 for a setting that no session can change.
-pub(crate) fn unchangeable(name: &str) -> SqlError {
+pub(crate) fn cannot_change_error(name: &str) -> SqlError {
     let when = match super::descriptions::context_of(name) {
         "postmaster" => " without restarting the server",
         "sighup" => " now",
@@ -71,7 +71,7 @@ pub(crate) fn unchangeable(name: &str) -> SqlError {
 }
 
 /// Returns the error 22023 for a value that the setting does not take.
-pub(crate) fn invalid(name: &str, value: &str) -> SqlError {
+pub(crate) fn invalid_value_error(name: &str, value: &str) -> SqlError {
     let message = match is_boolean(name) {
         true => format!("parameter \"{name}\" requires a Boolean value"),
         false => format!("invalid value for parameter \"{name}\": \"{value}\""),
@@ -80,7 +80,7 @@ pub(crate) fn invalid(name: &str, value: &str) -> SqlError {
 }
 
 /// Returns a DateStyle value as SHOW prints it, such as `Postgres, DMY`. An omitted part keeps its value from `before`.
-pub(crate) fn date_style(value: &str, before: &str) -> Option<String> {
+pub(crate) fn canonical_date_style(value: &str, before: &str) -> Option<String> {
     let (mut style, mut order) = before.split_once(", ").unwrap_or(("ISO", "MDY"));
     for word in value.split(',').map(|word| word.trim().to_lowercase()) {
         match word.as_str() {
@@ -109,7 +109,7 @@ pub(crate) fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
             let message = format!("{number} is outside the valid range for parameter \"{name}\" (0 .. 1)");
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
-        Err(_) => Err(invalid(name, value)),
+        Err(_) => Err(invalid_value_error(name, value)),
     }
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn interval_style(value: &str) -> IntervalStyle {
 }
 
 /// Formats a duration as SHOW does: in the largest unit that divides it, such as `2s` for 2000 ms.
-pub(crate) fn shown_duration(milliseconds: u64) -> String {
+pub(crate) fn format_duration(milliseconds: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")];
     let unit = units.iter().find(|(size, _)| milliseconds > 0 && milliseconds.is_multiple_of(*size));
     unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
@@ -149,11 +149,11 @@ pub(crate) fn shown_duration(milliseconds: u64) -> String {
 pub(crate) fn duration_or_off(name: &str, value: &str) -> SqlResult<String> {
     match value.trim() {
         "-1" => Ok("-1".to_owned()),
-        _ => duration(value).map(shown_duration).ok_or_else(|| invalid(name, value)),
+        _ => duration(value).map(format_duration).ok_or_else(|| invalid_value_error(name, value)),
     }
 }
 
 /// Parses a timeout setting. 0 means no timeout, and gives `None`.
-pub(crate) fn timeout(value: &str) -> Option<Duration> {
+pub(crate) fn parse_timeout(value: &str) -> Option<Duration> {
     duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
 }

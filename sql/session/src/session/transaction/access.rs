@@ -15,7 +15,7 @@ use table::{
     write::{Isolation, RowLocking, locking, recorder::ChangeRecorder},
 };
 
-use super::{OpenTransaction, State};
+use super::{OpenTransaction, TransactionState};
 use crate::session::TransactionAccess;
 
 impl TransactionAccess<'_> {
@@ -135,7 +135,7 @@ impl TransactionAccess<'_> {
 
     /// Returns the row locking options of the running statement.
     pub(crate) fn row_locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
-        let timeout = self.settings.typed.lock_timeout;
+        let timeout = self.settings.parsed.lock_timeout;
         let isolation = self.open(false)?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
@@ -163,7 +163,7 @@ impl TransactionAccess<'_> {
     /// Reapplies the transaction's uncommitted schema changes on top of the newest committed catalog.
     pub(crate) fn rebase(&mut self) {
         let current = self.catalog.of(self.backend.database.id);
-        if let State::Open(open) = &mut self.transaction.state
+        if let TransactionState::Open(open) = &mut self.transaction.state
             && let Some(pending) = &mut open.pending
             && pending.base_version != current.version
         {

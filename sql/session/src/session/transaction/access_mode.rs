@@ -20,7 +20,7 @@ impl TransactionAccess<'_> {
         let open = self.open(false)?;
         let (read_only, is_current) = (open.read_only, open.past_catalog.is_none() && !open.reads_nearest);
         self.backend.sequences.set_read_only(read_only);
-        self.backend.sequences.set_lock_timeout(self.settings.typed.lock_timeout);
+        self.backend.sequences.set_lock_timeout(self.settings.parsed.lock_timeout);
         read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))
     }
 
@@ -30,12 +30,12 @@ impl TransactionAccess<'_> {
     }
 
     /// Fails with 25006 in an AS OF SYSTEM TIME transaction, which can write nothing at all.
-    pub(crate) fn check_not_in_past(&mut self, command: &'static str) -> SqlResult<()> {
+    pub(crate) fn check_not_as_of(&mut self, command: &'static str) -> SqlResult<()> {
         self.check_access_mode(|is_current| (!is_current).then_some(command))
     }
 
     /// Fails with 25006 if a key plan (direct key accesses) would write or lock rows in a read-only transaction.
-    pub(crate) fn admit_plan(&mut self, plan: &StatementPlan) -> SqlResult<()> {
+    pub(crate) fn check_plan_access(&mut self, plan: &StatementPlan) -> SqlResult<()> {
         match &plan.kind {
             PlanKind::Key(key) if plan.writes => {
                 let command = match &**key {
@@ -52,7 +52,7 @@ impl TransactionAccess<'_> {
 
     /// Fails with 25006 if an analysed query writes or locks rows in a read-only transaction. Temporary tables are
     /// exempt, unless the transaction reads a past snapshot.
-    pub(crate) fn admit_query(&mut self, query: &CachedQuery) -> SqlResult<()> {
+    pub(crate) fn check_query_access(&mut self, query: &CachedQuery) -> SqlResult<()> {
         let is_temporary = |oid: u32| {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
             schema.is_some_and(|schema| schema.starts_with(catalog::descriptor::TEMPORARY))
@@ -66,7 +66,7 @@ impl TransactionAccess<'_> {
 
     /// Passes the transaction's READ ONLY mode to the session's sequences, so that `nextval` respects it. Call it
     /// before evaluating expressions outside of a query.
-    pub(crate) fn admit_read(&mut self) -> SqlResult<()> {
+    pub(crate) fn propagate_read_only(&mut self) -> SqlResult<()> {
         self.check_access_mode(|_| None)
     }
 

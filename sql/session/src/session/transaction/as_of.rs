@@ -19,7 +19,7 @@ use proto::Timestamp;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
 
-use super::{State, Transaction};
+use super::{Transaction, TransactionState};
 use crate::{plan::StatementPlan, session::TransactionAccess};
 
 /// A follower read picks its snapshot [`NEARBY`] before a cached PD timestamp. This is the maximum age of that cached
@@ -27,21 +27,21 @@ use crate::{plan::StatementPlan, session::TransactionAccess};
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Transaction {
-    fn past_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
+    fn as_of_catalog(&self) -> Option<&Arc<CatalogSnapshot>> {
         match &self.state {
-            State::Open(open) => open.past_catalog.as_ref(),
+            TransactionState::Open(open) => open.past_catalog.as_ref(),
             _ => None,
         }
     }
 
     /// Returns whether the open transaction reads AS OF SYSTEM TIME.
-    pub(crate) fn is_past(&self) -> bool {
-        self.past_catalog().is_some()
+    pub(crate) fn is_as_of(&self) -> bool {
+        self.as_of_catalog().is_some()
     }
 
     /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
-    pub(crate) fn check_unchanged_since_past(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
-        let Some(past) = self.past_catalog() else { return Ok(()) };
+    pub(crate) fn check_as_of_schema(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
+        let Some(past) = self.as_of_catalog() else { return Ok(()) };
         for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {
             if past.by_id(table.id).is_none_or(|then| then.version != table.version) {
                 let message =
@@ -80,21 +80,17 @@ impl TransactionAccess<'_> {
 
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
-    pub(crate) async fn begin_past_statement(&mut self, as_of_time: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
+    pub(crate) async fn begin_as_of_statement(&mut self, as_of_time: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
         if self.transaction.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
             return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
         }
-        self.begin_at_past_time(as_of_time, Some(&plan.tables)).await
+        self.begin_as_of(as_of_time, Some(&plan.tables)).await
     }
 
     /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of
     /// their definitions has changed since `as_of_time`, the catalog of that time need not be loaded.
-    pub(crate) async fn begin_at_past_time(
-        &mut self,
-        as_of_time: &AsOfTime,
-        tables: Option<&[(u32, Mode)]>,
-    ) -> SqlResult<()> {
+    pub(crate) async fn begin_as_of(&mut self, as_of_time: &AsOfTime, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
         let open = self.open(false)?;

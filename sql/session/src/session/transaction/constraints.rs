@@ -13,7 +13,7 @@ use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
 use crate::session::{
     Session, TransactionAccess, host::evaluator::SessionEvaluator, protocol::portal::RunningStatement,
-    query::run::guarded,
+    query::run::run_interruptible,
 };
 
 impl Session {
@@ -38,10 +38,10 @@ impl Session {
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            return Ok(RunningStatement::done("SET CONSTRAINTS"));
+            return Ok(RunningStatement::completed("SET CONSTRAINTS"));
         }
         {
-            let mut deferred = self.open(false)?.deferred.lock();
+            let mut deferred = self.open_transaction(false)?.deferred.lock();
             match ids {
                 None => deferred.set_all(statement.deferred),
                 Some(ids) => ids.into_iter().for_each(|id| deferred.set(id, statement.deferred)),
@@ -50,13 +50,13 @@ impl Session {
         if !statement.deferred {
             self.check_deferred("SET CONSTRAINTS", false).await?;
         }
-        Ok(RunningStatement::done("SET CONSTRAINTS"))
+        Ok(RunningStatement::completed("SET CONSTRAINTS"))
     }
 
     /// Runs the pending checks of constraints that SET CONSTRAINTS has made immediate. With `all`, as at COMMIT, runs
     /// every pending check.
     pub(crate) async fn check_deferred(&mut self, sql: &str, all: bool) -> SqlResult<()> {
-        if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
+        if self.transaction.as_open_mut().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
         }
         // Loop, because deferred triggers may run statements that defer further checks.
@@ -73,8 +73,11 @@ impl Session {
         while !queue.is_empty() {
             let state = self.transaction().constraint_state(sql)?;
             let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
-            match guarded(self, ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings))
-                .await?
+            match run_interruptible(
+                self,
+                ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings),
+            )
+            .await?
             {
                 Some(Step::LockTables(tables)) => self.transaction().lock_more_tables(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
@@ -97,7 +100,7 @@ impl TransactionAccess<'_> {
     pub fn constraint_state(&mut self, sql: &str) -> SqlResult<ConstraintState> {
         let locking = self.row_locking(sql)?;
         let catalog = self.snapshot();
-        let replica = self.settings.actor().replica;
+        let replica = self.settings.session_roles().replica;
         let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
         let deferred = Arc::clone(&self.open(false)?.deferred);
         Ok(ConstraintState { catalog, locking, replica, spill, plant, deferred })

@@ -9,7 +9,7 @@ use pg::{
 use syntax::AsOfTime;
 use table::write::Isolation;
 
-use super::{State, in_implicit_block};
+use super::{TransactionState, in_implicit_block};
 use crate::session::{
     Session, SettingsEditor, TransactionAccess, TransactionStatus, protocol::portal::RunningStatement,
     settings::Settings,
@@ -37,15 +37,15 @@ impl Session {
             TransactionControl::Rollback { chain } => self.end_block(false, *chain).await,
             TransactionControl::Savepoint(name) => {
                 self.transaction.check_in_block("SAVEPOINT")?;
-                Box::pin(self.place_savepoint(name.clone())).await.map(|()| "SAVEPOINT")
+                Box::pin(self.define_savepoint(name.clone())).await.map(|()| "SAVEPOINT")
             }
             TransactionControl::Release(name) => {
                 self.transaction.check_in_block("RELEASE SAVEPOINT")?;
-                self.forget_savepoint(name).map(|()| "RELEASE")
+                self.release_savepoint(name).map(|()| "RELEASE")
             }
             TransactionControl::RollbackTo(name) => {
                 self.transaction.check_in_block("ROLLBACK TO SAVEPOINT")?;
-                Box::pin(self.return_to_savepoint(name)).await.map(|()| "ROLLBACK")
+                Box::pin(self.rollback_to_savepoint(name)).await.map(|()| "ROLLBACK")
             }
         }
     }
@@ -84,7 +84,7 @@ impl Session {
             Box::pin(self.transaction.locks_released(&self.backend)).await;
         }
         if let Some(modes) = modes {
-            let open = self.open(explicit)?;
+            let open = self.open_transaction(explicit)?;
             (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
         }
         Ok(())
@@ -92,10 +92,10 @@ impl Session {
 
     /// Ends a procedure's transaction and begins the next one (PostgreSQL manual, 43.8).
     pub(crate) async fn end_in_procedure(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        if self.settings.frames() > 0 {
+        if self.settings.frame_depth() > 0 {
             return Err(invalid_termination().into());
         }
-        if !self.open(false)?.savepoints.is_empty() {
+        if !self.open_transaction(false)?.savepoints.is_empty() {
             let message =
                 format!("cannot {} while a subtransaction is active", if commit { "commit" } else { "roll back" });
             return Err(SqlError::new(SqlState("2D000"), message));
@@ -104,7 +104,7 @@ impl Session {
         self.hold_cursors().await?;
         self.transaction.note_lasting_effect();
         self.end_transaction(commit, chain).await?;
-        self.open(false).map(drop)
+        self.open_transaction(false).map(drop)
     }
 
     /// Runs a BEGIN or SET TRANSACTION with AS OF SYSTEM TIME, after which the transaction reads the data of that time.
@@ -114,11 +114,11 @@ impl Session {
         single: bool,
         as_of_time: &AsOfTime,
     ) -> SqlResult<RunningStatement> {
-        let begins = matches!(self.transaction.state, State::Idle);
+        let begins = matches!(self.transaction.state, TransactionState::Idle);
         let running = self.run_control(statement, single).await?;
         // Outside of a transaction block, SET TRANSACTION only raises a warning.
         if self.transaction.in_block() {
-            let done = self.transaction().begin_at_past_time(as_of_time, None).await;
+            let done = self.transaction().begin_as_of(as_of_time, None).await;
             if done.is_err() && begins {
                 self.rollback();
             }

@@ -158,7 +158,7 @@ pub struct Savepoint {
     pub noted_catalog: NotedCatalog,
 }
 
-pub(super) enum State {
+pub(super) enum TransactionState {
     Idle,
     Open(Box<OpenTransaction>),
     /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). If there are
@@ -179,7 +179,7 @@ pub(super) struct Modes {
 }
 
 pub(super) struct Transaction {
-    pub state: State,
+    pub state: TransactionState,
     pub fence: Arc<SchemaFence>,
     /// The transaction's strong table locks: those, like DDL's, that can conflict with queries or DML.
     pub tables: Arc<TableLocks>,
@@ -221,7 +221,7 @@ pub(super) struct RoutineState {
     /// Whether VACUUM or ANALYZE is running, whose functions may not start another one.
     pub is_in_vacuum: bool,
     /// The running DDL commands, outermost first, if the database has event triggers.
-    pub ddl_commands: Vec<super::utility::event_triggers::CommandFrame>,
+    pub ddl_commands: Vec<super::utility::event_triggers::EventTriggerState>,
     /// Whether the session has called `setseed`, so that each call of `random` changes what later ones return.
     pub is_seeded: bool,
     /// The replication origin that the session has set up.
@@ -229,7 +229,7 @@ pub(super) struct RoutineState {
 }
 
 /// Returns error 25P02 for a statement in a failed transaction.
-pub(super) fn in_failed_transaction() -> SqlError {
+pub(super) fn failed_txn_error() -> SqlError {
     SqlError::new(
         SqlState::IN_FAILED_SQL_TRANSACTION,
         "current transaction is aborted, commands ignored until end of transaction block",
@@ -244,7 +244,7 @@ impl Transaction {
         let database = oids::database(backend.database.id);
         let counters = table::counters::SessionCounters::new(Arc::clone(gateway.counters()), database);
         Transaction {
-            state: State::Idle,
+            state: TransactionState::Idle,
             fence: catalog.fence(backend.pid),
             tables,
             message_us: None,
@@ -264,14 +264,14 @@ impl Transaction {
 
     pub(super) fn status(&self) -> TransactionStatus {
         match &self.state {
-            State::Open(open) if open.explicit => TransactionStatus::InTransaction,
-            State::Failed { explicit: true, .. } => TransactionStatus::Failed,
+            TransactionState::Open(open) if open.explicit => TransactionStatus::InTransaction,
+            TransactionState::Failed { explicit: true, .. } => TransactionStatus::Failed,
             _ => TransactionStatus::Idle,
         }
     }
-    pub(super) fn open(&mut self) -> Option<&mut OpenTransaction> {
+    pub(super) fn as_open_mut(&mut self) -> Option<&mut OpenTransaction> {
         match &mut self.state {
-            State::Open(open) => Some(open),
+            TransactionState::Open(open) => Some(open),
             _ => None,
         }
     }
@@ -282,49 +282,51 @@ impl Transaction {
         settings: &Settings,
         gateway: &Gateway,
     ) -> SqlResult<&mut OpenTransaction> {
-        self.check()?;
-        if matches!(self.state, State::Idle) {
+        self.check_not_failed()?;
+        if matches!(self.state, TransactionState::Idle) {
             let open = OpenTransaction {
                 explicit,
                 txn: None,
                 is_only_for_locks: false,
                 now_us: self.message_us.take().unwrap_or_else(|| gateway.now_us()) as i64,
                 pending: None,
-                read_only: settings.typed.default_read_only,
-                deferrable: settings.typed.default_deferrable,
+                read_only: settings.parsed.default_read_only,
+                deferrable: settings.parsed.default_deferrable,
                 past_catalog: None,
                 reads_nearest: false,
-                isolation: settings.typed.default_isolation,
+                isolation: settings.parsed.default_isolation,
                 savepoints: Vec::new(),
                 large_objects: Default::default(),
                 staged: None,
                 settings: None,
                 deferred: Arc::default(),
             };
-            self.state = State::Open(Box::new(open));
+            self.state = TransactionState::Open(Box::new(open));
         }
-        self.open().ok_or_else(in_failed_transaction)
+        self.as_open_mut().ok_or_else(failed_txn_error)
     }
     /// Returns the modes of the open or failed transaction.
     pub(super) fn modes(&self) -> Option<Modes> {
         match &self.state {
-            State::Open(open) => {
+            TransactionState::Open(open) => {
                 Some(Modes { isolation: open.isolation, read_only: open.read_only, deferrable: open.deferrable })
             }
-            State::Failed { modes, .. } => Some(*modes),
-            State::Idle => None,
+            TransactionState::Failed { modes, .. } => Some(*modes),
+            TransactionState::Idle => None,
         }
     }
     pub(super) fn savepoint_count(&self) -> usize {
         match &self.state {
-            State::Open(open) | State::Failed { resumable: Some(open), .. } => open.savepoints.len(),
+            TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
+                open.savepoints.len()
+            }
             _ => 0,
         }
     }
     /// Fails with 25P02 if the transaction has failed.
-    pub(super) fn check(&self) -> SqlResult<()> {
+    pub(super) fn check_not_failed(&self) -> SqlResult<()> {
         match self.state {
-            State::Failed { .. } => Err(in_failed_transaction()),
+            TransactionState::Failed { .. } => Err(failed_txn_error()),
             _ => Ok(()),
         }
     }
@@ -332,9 +334,9 @@ impl Transaction {
     /// Returns whether the session is in an explicit transaction block.
     pub(crate) fn in_block(&self) -> bool {
         match &self.state {
-            State::Idle => false,
-            State::Open(open) => open.explicit,
-            State::Failed { explicit, .. } => *explicit,
+            TransactionState::Idle => false,
+            TransactionState::Open(open) => open.explicit,
+            TransactionState::Failed { explicit, .. } => *explicit,
         }
     }
 
@@ -344,14 +346,14 @@ impl Transaction {
     }
 
     /// Returns the catalog as of the transaction's snapshot, if that is an older version than `catalog`.
-    pub(crate) fn older_catalog(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
+    pub(crate) fn catalog_at_snapshot(&self, catalog: &CatalogSnapshot) -> Option<&CatalogSnapshot> {
         self.snapshot_catalog.as_deref().filter(|older| older.version < catalog.version)
     }
 
     /// Saves the settings before the transaction first changes one, so that ROLLBACK, or the end of a SET LOCAL, can
     /// restore them.
-    pub(super) fn before_setting(&mut self, settings: &Settings) {
-        if let State::Open(open) = &mut self.state
+    pub(super) fn save_settings(&mut self, settings: &Settings) {
+        if let TransactionState::Open(open) = &mut self.state
             && open.settings.is_none()
         {
             let values = settings.values();
@@ -360,8 +362,8 @@ impl Transaction {
     }
 
     /// Records a non-LOCAL change of a setting, so that it survives the commit.
-    pub(super) fn after_setting(&mut self, name: &str, settings: &Settings) {
-        if let State::Open(open) = &mut self.state
+    pub(super) fn record_setting(&mut self, name: &str, settings: &Settings) {
+        if let TransactionState::Open(open) = &mut self.state
             && let Some(changed) = &mut open.settings
         {
             changed.committed.copy_setting(name, settings);
@@ -371,8 +373,8 @@ impl Transaction {
     /// Returns the isolation level of the open transaction, or else of the next one.
     pub(crate) fn isolation(&self, settings: &Settings) -> SqlResult<Isolation> {
         match &self.state {
-            State::Open(open) => Ok(open.isolation),
-            _ => Ok(settings.typed.default_isolation),
+            TransactionState::Open(open) => Ok(open.isolation),
+            _ => Ok(settings.parsed.default_isolation),
         }
     }
 
@@ -415,7 +417,7 @@ impl Session {
     /// if it is unknown whether the commit succeeded.
     pub(in crate::session) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
-        let committed = if matches!(self.transaction.state, State::Open(_)) {
+        let committed = if matches!(self.transaction.state, TransactionState::Open(_)) {
             // A commit error must hide the details that the current role may not see. Capture that role now, because
             // the commit ends SET LOCAL ROLE and may restore a more privileged one.
             let catalog = self.snapshot();
@@ -427,7 +429,7 @@ impl Session {
                 }
             }
         } else {
-            self.transaction.state = State::Idle;
+            self.transaction.state = TransactionState::Idle;
             Ok(())
         };
         self.backend.advisory.freed().await;
@@ -476,8 +478,8 @@ impl Session {
     }
 
     async fn commit_open(&mut self) -> SqlResult<()> {
-        let State::Open(open) = &mut self.transaction.state else {
-            self.transaction.state = State::Idle;
+        let TransactionState::Open(open) = &mut self.transaction.state else {
+            self.transaction.state = TransactionState::Idle;
             return Ok(());
         };
         let pending = open.pending.take().map(Arc::unwrap_or_clone);
@@ -487,7 +489,7 @@ impl Session {
             (None, Some(_)) => match self.gateway.client().begin().await {
                 Ok(txn) => Some(txn),
                 Err(error) => {
-                    self.end_aborted(pending, None);
+                    self.clean_up_aborted(pending, None);
                     return Err(error.into());
                 }
             },
@@ -526,7 +528,7 @@ impl Session {
                 // A commit with an unknown outcome may have succeeded. The data of its new tables must then not be
                 // deleted.
                 let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
-                self.end_aborted(pending.filter(|_| !unknown), queues);
+                self.clean_up_aborted(pending.filter(|_| !unknown), queues);
                 Err(error)
             }
         }
@@ -535,7 +537,7 @@ impl Session {
     /// Rolls back the open or failed transaction, if there is one.
     pub fn rollback(&mut self) {
         let (pending, queues) = match &mut self.transaction.state {
-            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
+            TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
                 let queues = open.txn.as_ref().and_then(|txn| {
                     let queues = self.transaction.tables.detach(txn);
                     txn.rollback();
@@ -545,29 +547,31 @@ impl Session {
             }
             _ => (None, None),
         };
-        self.end_aborted(pending, queues);
+        self.clean_up_aborted(pending, queues);
     }
 
     /// Aborts the transaction after an error, and puts it into the failed state. An autocommit statement (`single`)
     /// leaves the session idle instead. Does nothing inside a function, which may still catch the error.
-    pub(super) fn fail(&mut self, single: bool) {
+    pub(super) fn abort_after_error(&mut self, single: bool) {
         if !self.transaction.active_queries.is_empty() {
             return;
         }
         self.transaction.has_lasting_effect |= self.backend.end_temporary_slots();
-        let (State::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else { return };
+        let (TransactionState::Open(open), Some(modes)) = (&self.transaction.state, self.transaction.modes()) else {
+            return;
+        };
         let explicit = open.explicit;
-        match std::mem::replace(&mut self.transaction.state, State::Idle) {
-            State::Open(mut open) if !open.savepoints.is_empty() => {
+        match std::mem::replace(&mut self.transaction.state, TransactionState::Idle) {
+            TransactionState::Open(mut open) if !open.savepoints.is_empty() => {
                 self.transaction.unlock_since_savepoint(&mut open, &self.gateway, &self.backend);
-                self.transaction.state = State::Failed { explicit, resumable: Some(open), modes };
+                self.transaction.state = TransactionState::Failed { explicit, resumable: Some(open), modes };
                 return;
             }
             state => self.transaction.state = state,
         }
         self.rollback();
         if explicit || !single {
-            self.transaction.state = State::Failed { explicit, resumable: None, modes };
+            self.transaction.state = TransactionState::Failed { explicit, resumable: None, modes };
         }
     }
 
@@ -578,14 +582,16 @@ impl Session {
         select(pin!(self.transaction.locks_released(&self.backend)), timeout).await;
     }
 
-    fn end_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
+    fn clean_up_aborted(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
             user_types::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
-        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = &self.transaction.state {
+        if let TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } =
+            &self.transaction.state
+        {
             self.transaction.lock_release = open.txn.as_ref().and_then(Txn::lock_release);
         }
         self.reset_after_transaction(false);
@@ -594,12 +600,12 @@ impl Session {
 
     /// Resets the session's state after the KV transaction has committed or rolled back.
     pub(super) fn reset_after_transaction(&mut self, committed: bool) {
-        let state = std::mem::replace(&mut self.transaction.state, State::Idle);
-        if matches!(state, State::Open(_) | State::Failed { resumable: Some(_), .. }) {
+        let state = std::mem::replace(&mut self.transaction.state, TransactionState::Idle);
+        if matches!(state, TransactionState::Open(_) | TransactionState::Failed { resumable: Some(_), .. }) {
             let counter = if committed { Counter::Commits } else { Counter::Rollbacks };
             self.gateway.counters().add(counter, oids::database(self.backend.database.id), 1);
         }
-        if let State::Open(open) | State::Failed { resumable: Some(open), .. } = state
+        if let TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } = state
             && let Some(settings) = open.settings
         {
             let values = if committed { &settings.committed } else { &settings.rolled_back };

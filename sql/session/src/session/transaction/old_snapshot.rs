@@ -18,7 +18,7 @@ impl Transaction {
     /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
     /// one then reused its key ([`table::dead_rows`]).
     pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
-        let Some(open) = self.open() else { return false };
+        let Some(open) = self.as_open_mut() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
         tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
     }
@@ -40,8 +40,8 @@ impl TransactionAccess<'_> {
             return Ok(());
         }
         let catalog = self.snapshot();
-        if self.transaction.is_past() {
-            return self.transaction.check_unchanged_since_past(tables, &catalog);
+        if self.transaction.is_as_of() {
+            return self.transaction.check_as_of_schema(tables, &catalog);
         }
         // A snapshot that is not taken yet will be newer than any rewrite of these tables, so nothing needs doing.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };

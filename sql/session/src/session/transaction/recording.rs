@@ -41,7 +41,7 @@ impl Transaction {
     /// Gives the recorder of the session's KV transaction `txn` the current catalog. First attaches a recorder if the
     /// database has a publication.
     pub(crate) fn update_recorder(&mut self, txn: &Txn, catalog: &LeasedCatalog, backend: &Backend) {
-        let Some(open) = self.open() else { return };
+        let Some(open) = self.as_open_mut() else { return };
         let (database, pending) = (backend.database.id, open.pending.as_deref());
         let committed = catalog.of(database);
         let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();

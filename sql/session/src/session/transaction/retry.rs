@@ -2,7 +2,7 @@
 //!
 //! A rollback undoes what belongs to the transaction. Every other effect of a statement is handled in one of two ways:
 //!
-//! - [`Session::rewind`] restores it from a [`Checkpoint`]: notices, `currval`, the names of custom settings.
+//! - [`Session::rewind`] restores it from a [`RetryCheckpoint`]: notices, `currval`, the names of custom settings.
 //! - It is a *lasting effect*, such as a session's advisory lock or a FETCH from a held cursor. The statement is then
 //!   not retried, and the client gets the error.
 //!
@@ -86,11 +86,11 @@ pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
 }
 
 /// The session's state before the first attempt of a transaction, as far as a rollback does not restore it.
-pub(crate) struct Checkpoint {
+pub(crate) struct RetryCheckpoint {
     /// The numbers of unsent notices, of commands and of functions.
-    notices: (usize, usize),
+    notice_counts: (usize, usize),
     /// The number of unsent ParameterStatus messages.
-    changes: usize,
+    parameter_changes: usize,
     settings: Values,
     sequences: CurrentValues,
     unnamed_cursors: u64,
@@ -123,7 +123,7 @@ impl Transaction {
 
 impl Session {
     /// Records the state to which [`Session::rewind`] returns. No response may be sent between the two calls.
-    pub(crate) fn checkpoint(&self) -> Checkpoint {
+    pub(crate) fn checkpoint(&self) -> RetryCheckpoint {
         // The patterns name every field, so that a new one does not compile without a decision about retries.
         let Session {
             backend,
@@ -151,9 +151,9 @@ impl Session {
             is_in_vacuum: _,
             ddl_commands: _,
         } = &transaction.routines;
-        Checkpoint {
-            notices: (outbox.notice_count(), backend.notice_count()),
-            changes: outbox.parameter_change_count(),
+        RetryCheckpoint {
+            notice_counts: (outbox.notice_count(), backend.notice_count()),
+            parameter_changes: outbox.parameter_change_count(),
             settings: settings.values(),
             sequences: backend.sequences.current_values(),
             unnamed_cursors: *unnamed_cursors,
@@ -161,20 +161,21 @@ impl Session {
     }
 
     /// Rolls back a failed attempt, and removes its other traces from the session.
-    pub(crate) fn rewind(&mut self, checkpoint: &Checkpoint) {
-        let Checkpoint { notices: _, changes, settings, sequences, unnamed_cursors } = checkpoint;
+    pub(crate) fn rewind(&mut self, checkpoint: &RetryCheckpoint) {
+        let RetryCheckpoint { notice_counts: _, parameter_changes: changes, settings, sequences, unnamed_cursors } =
+            checkpoint;
         self.rollback();
         self.discard_notices(checkpoint);
         self.outbox.truncate_parameter_changes(*changes);
-        self.settings.remove_newer_than(settings);
+        self.settings.remove_custom_not_in(settings);
         self.backend.sequences.restore(sequences);
         self.transaction.routines.unnamed_cursors = *unnamed_cursors;
     }
 
     /// Drops the notices that were raised since `checkpoint`.
-    pub(crate) fn discard_notices(&mut self, checkpoint: &Checkpoint) {
-        self.outbox.truncate_notices(checkpoint.notices.0);
-        self.backend.truncate_notices(checkpoint.notices.1);
+    pub(crate) fn discard_notices(&mut self, checkpoint: &RetryCheckpoint) {
+        self.outbox.truncate_notices(checkpoint.notice_counts.0);
+        self.backend.truncate_notices(checkpoint.notice_counts.1);
     }
 
     /// Records that a function moves or closes the portal `name`. That lasts unless a rollback closes the portal.

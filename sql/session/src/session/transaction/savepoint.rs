@@ -12,24 +12,24 @@ use ddl::{
 };
 use table::write::recorder::ChangeRecorder;
 
-use super::{ChangedSettings, OpenTransaction, Savepoint, State, Transaction};
-use crate::session::{Session, TransactionAccess, TransactionStatus, query::run::guarded};
+use super::{ChangedSettings, OpenTransaction, Savepoint, Transaction, TransactionState};
+use crate::session::{Session, TransactionAccess, TransactionStatus, query::run::run_interruptible};
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
 
 /// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
-pub(crate) fn block_name(position: usize) -> String {
+pub(crate) fn block_savepoint_name(position: usize) -> String {
     format!("\0{position}")
 }
 
 /// Returns error 3B001 for an unknown savepoint.
-fn no_savepoint(name: &str) -> SqlError {
+fn no_savepoint_error(name: &str) -> SqlError {
     SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
 }
 
-fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
-    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| no_savepoint(name))
+fn find_savepoint(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
+    open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| no_savepoint_error(name))
 }
 
 impl Transaction {
@@ -44,7 +44,7 @@ impl Transaction {
 
     /// Makes the rows that are written from now on get the `xmin` of the innermost subtransaction.
     fn update_writer_id(&self) {
-        let State::Open(open) = &self.state else { return };
+        let TransactionState::Open(open) = &self.state else { return };
         let Some(txn) = &open.txn else { return };
         let id = open.savepoints.last().map_or(txn.start_ts().0, |savepoint| savepoint.writer_id);
         txn.set_writer_id(id);
@@ -54,14 +54,14 @@ impl Transaction {
 
 impl Session {
     /// Sets a savepoint. Unlike the SAVEPOINT statement, this also works outside of a transaction block.
-    pub(crate) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
+    pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
         let txn = self.transaction().locking_txn().await?;
         let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
-        let open = self.open(false)?;
+        let open = self.open_transaction(false)?;
         if open.savepoints.len() == MAX_SAVEPOINTS {
             let message = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
@@ -93,9 +93,9 @@ impl Session {
     }
 
     /// Removes a savepoint and all later ones, and keeps the changes made since.
-    pub(crate) fn forget_savepoint(&mut self, name: &str) -> SqlResult<()> {
-        let open = self.open(false)?;
-        let at = position(open, name)?;
+    pub(crate) fn release_savepoint(&mut self, name: &str) -> SqlResult<()> {
+        let open = self.open_transaction(false)?;
+        let at = find_savepoint(open, name)?;
         let read_only = open.savepoints[at].read_only;
         open.savepoints.truncate(at);
         open.large_objects.release(at);
@@ -108,18 +108,21 @@ impl Session {
     }
 
     /// Undoes everything that the transaction has done since the named savepoint. This recovers a failed transaction.
-    pub(crate) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
+    pub(crate) async fn rollback_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let (at, schema, pending) = match &self.transaction.state {
-            State::Open(open) | State::Failed { resumable: Some(open), .. } => {
-                let at = position(open, name)?;
+            TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. } => {
+                let at = find_savepoint(open, name)?;
                 (at, open.savepoints[at].schema.clone(), open.pending.clone())
             }
-            _ => return Err(no_savepoint(name)),
+            _ => return Err(no_savepoint_error(name)),
         };
         let gateway = Arc::clone(&self.gateway);
-        let (restored, moves) = guarded(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
-        let (State::Open(open) | State::Failed { resumable: Some(open), .. }) = &mut self.transaction.state else {
-            return Err(no_savepoint(name));
+        let (restored, moves) =
+            run_interruptible(self, async { schema.restore(&gateway, pending.as_deref()).await }).await?;
+        let (TransactionState::Open(open) | TransactionState::Failed { resumable: Some(open), .. }) =
+            &mut self.transaction.state
+        else {
+            return Err(no_savepoint_error(name));
         };
         let unlocking = open.savepoints.last_mut().and_then(|savepoint| savepoint.unlocking.take());
         if let Some(unlocking) = unlocking {
@@ -139,7 +142,7 @@ impl Session {
             // more.
             open.savepoints.clear();
             gateway.collect(moves.into_iter().map(|(_, to)| to).collect());
-            self.fail(false);
+            self.abort_after_error(false);
             return Err(error.into());
         }
         self.backend.advisory.end_since(open.savepoints[at].advisory);
@@ -156,10 +159,10 @@ impl Session {
         let changes = self.settings.restore(&values);
         self.outbox.add_parameter_changes(changes);
         if self.transaction.status() == TransactionStatus::Failed
-            && let State::Failed { resumable: Some(open), .. } =
-                std::mem::replace(&mut self.transaction.state, State::Idle)
+            && let TransactionState::Failed { resumable: Some(open), .. } =
+                std::mem::replace(&mut self.transaction.state, TransactionState::Idle)
         {
-            self.transaction.state = State::Open(open);
+            self.transaction.state = TransactionState::Open(open);
         }
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
@@ -171,21 +174,21 @@ impl Session {
     /// The enclosing statements may be writing to newly created tables, which they do in separate KV transactions. Each
     /// of those transactions gets a savepoint too.
     pub(crate) async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
-        let position = self.open(false)?.savepoints.len();
-        self.place_savepoint(block_name(position)).await?;
+        let position = self.open_transaction(false)?.savepoints.len();
+        self.define_savepoint(block_savepoint_name(position)).await?;
         let fills = self.transaction.fills.tables().iter().map(|(_, txn)| (txn.clone(), txn.savepoint())).collect();
-        if let Some(savepoint) = self.open(false)?.savepoints.last_mut() {
+        if let Some(savepoint) = self.open_transaction(false)?.savepoints.last_mut() {
             savepoint.fills = fills;
         }
         Ok(position)
     }
 
     pub(crate) async fn undo_subtransaction(&mut self, position: usize) -> SqlResult<()> {
-        let fills = self.open(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
+        let fills = self.open_transaction(false)?.savepoints.get(position).map(|savepoint| savepoint.fills.clone());
         for (txn, place) in fills.unwrap_or_default() {
             txn.roll_back_to(&place).await?;
         }
-        self.return_to_savepoint(&block_name(position)).await
+        self.rollback_to_savepoint(&block_savepoint_name(position)).await
     }
 }
 

@@ -10,11 +10,11 @@ use table::write::Isolation;
 
 use crate::session::TransactionAccess;
 
-fn identifier(pid: u32, ts: Timestamp) -> String {
+fn format_snapshot_id(pid: u32, ts: Timestamp) -> String {
     format!("{pid:08X}-{:016X}-1", ts.0)
 }
 
-fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
+fn parse_snapshot_id(identifier: &str) -> Option<(u32, Timestamp)> {
     let (pid, ts) = identifier.strip_suffix("-1")?.split_once('-')?;
     Some((u32::from_str_radix(pid, 16).ok()?, Timestamp(u64::from_str_radix(ts, 16).ok()?)))
 }
@@ -33,7 +33,7 @@ impl TransactionAccess<'_> {
         if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
-        Ok(identifier(self.backend.pid, txn.read_ts().await?))
+        Ok(format_snapshot_id(self.backend.pid, txn.read_ts().await?))
     }
 
     /// Runs SET TRANSACTION SNAPSHOT. Fails with 22023 unless the exporting transaction is still open, and with 0A000
@@ -55,7 +55,7 @@ impl TransactionAccess<'_> {
         }
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
-        let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
+        let ((pid, ts), client) = (parse_snapshot_id(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
         // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
         // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;
@@ -83,5 +83,5 @@ impl TransactionAccess<'_> {
 /// Returns its identifier. The caller must keep garbage collection below `ts` during the call.
 pub(crate) fn export_past_snapshot(gateway: &Gateway, backend: &Backend, ts: Timestamp) -> String {
     backend.set_exported_snapshot(Some(gateway.client().begin_at(ts)));
-    identifier(backend.pid, ts)
+    format_snapshot_id(backend.pid, ts)
 }

@@ -20,7 +20,7 @@ use gateway::{
 };
 use pg::ddl::Lock;
 
-use super::{State, Transaction};
+use super::{Transaction, TransactionState};
 use crate::session::{
     TransactionAccess,
     protocol::portal::{PreparedStatement, RunningStatement},
@@ -71,7 +71,7 @@ fn lock_targets(
 impl Transaction {
     /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
     /// statement was planned against.
-    pub(crate) fn enter_fence(
+    pub(crate) fn try_fast_path_lock(
         &self,
         tables: &[(u32, Mode)],
         snapshot: &CatalogSnapshot,
@@ -79,7 +79,9 @@ impl Transaction {
         catalog: &LeasedCatalog,
     ) -> SqlResult<FenceOutcome> {
         let planned = match &self.state {
-            State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
+            TransactionState::Open(open) => {
+                open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version)
+            }
             _ => snapshot.version,
         };
         let entered = self.fence.enter(tables, past, planned, || catalog.current_version());
@@ -101,7 +103,7 @@ impl TransactionAccess<'_> {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.transaction.is_past() {
+        if self.transaction.is_as_of() {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
         let mode = Mode::ALL[lock.mode];
@@ -125,7 +127,7 @@ impl TransactionAccess<'_> {
                 locked = targets;
             }
         }
-        Ok(RunningStatement::done("LOCK TABLE"))
+        Ok(RunningStatement::completed("LOCK TABLE"))
     }
 
     /// Locks the tables that `needed_locks` returns. It is called again after each round of locking, because names may
@@ -270,7 +272,7 @@ impl TransactionAccess<'_> {
         catalog: &CatalogSnapshot,
         sql: &str,
     ) -> SqlResult<bool> {
-        match self.transaction.enter_fence(tables, catalog, self.transaction.is_past(), self.catalog)? {
+        match self.transaction.try_fast_path_lock(tables, catalog, self.transaction.is_as_of(), self.catalog)? {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
                 let lock_request = self.settings.lock_request(sql);
@@ -305,7 +307,7 @@ impl TransactionAccess<'_> {
             if !query.is_valid(&catalog) {
                 return Ok(false);
             }
-            if self.transaction.enter_fence(locks, &catalog, self.transaction.is_past(), self.catalog)?
+            if self.transaction.try_fast_path_lock(locks, &catalog, self.transaction.is_as_of(), self.catalog)?
                 == FenceOutcome::Yes
                 || thread::block_on(self.try_lock_tables(locks, &catalog, query.text()))??
             {

@@ -14,7 +14,7 @@ use table::{
 use crate::session::{
     Session,
     host::evaluator::SessionEvaluator,
-    protocol::portal::{HoldState, Portal, Progress},
+    protocol::portal::{HoldState, Portal, PortalState},
 };
 
 impl Session {
@@ -31,7 +31,7 @@ impl Session {
         let storage = |catalog: &CatalogSnapshot, id: u32| catalog.by_id(id).map(|table| table.storage_id);
         let is_changed = |id: u32| named.contains(&id) || storage(before, id) != storage(&after.catalog, id);
         let (firings, mut checks, unique_values) = {
-            let mut deferred = self.open(false)?.deferred.lock();
+            let mut deferred = self.open_transaction(false)?.deferred.lock();
             (deferred.firing_tables(), deferred.foreign_key_tables(), deferred.unique_values(is_changed)?)
         };
         // Count a deferred uniqueness check as pending only if its value currently has a duplicate. PostgreSQL queues
@@ -45,7 +45,7 @@ impl Session {
                 checks.insert(table.id);
             }
         }
-        let excluding = self.open(false)?.deferred.lock().exclusion_tables();
+        let excluding = self.open_transaction(false)?.deferred.lock().exclusion_tables();
         for id in excluding {
             if let Some(table) = before.by_id(id).filter(|_| is_changed(id))
                 && Box::pin(self.has_exclusion_conflict(table)).await?
@@ -57,7 +57,9 @@ impl Session {
             Some(_) => portal.hold != HoldState::Held,
             // A protocol-level portal uses its tables only if it is named, running and read-only. PostgreSQL would by
             // now have closed the unnamed portal, and run a writing portal to completion.
-            None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
+            None => {
+                !name.is_empty() && matches!(portal.progress, PortalState::Running(_)) && !portal.plan.changes_rows()
+            }
         };
         let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);

@@ -13,8 +13,8 @@ use crate::session::{Session, host::HostScope, protocol::portal::RunningStatemen
 
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
 pub(crate) struct DeferredTriggers {
-    event: (u32, Operation),
-    names: Arc<AnalyzerCatalog>,
+    table_and_operation: (u32, Operation),
+    catalog: Arc<AnalyzerCatalog>,
     triggers: Vec<Trigger>,
 }
 
@@ -32,12 +32,12 @@ impl Session {
             Vec::from_iter(tables.iter().map(|table| table.id).filter(|id| catalog.has_triggers(*id)))
         };
         if with_triggers(self).is_empty() {
-            return self.schema_change(change, single).await;
+            return self.run_schema_change(change, single).await;
         }
         self.transaction().begin_schema_change(change).await?;
         let tables = with_triggers(self);
         self.fire_truncate(&tables, Timing::BeforeStatement)?;
-        let done = self.schema_change(change, false).await?;
+        let done = self.run_schema_change(change, false).await?;
         self.fire_truncate(&tables, Timing::AfterStatement)?;
         if single {
             self.commit().await?;
@@ -47,7 +47,7 @@ impl Session {
 
     fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
         for id in tables {
-            let (catalog, is_replica) = (self.snapshot(), self.settings.actor().replica);
+            let (catalog, is_replica) = (self.snapshot(), self.settings.session_roles().replica);
             let Some(table) = catalog.by_id(*id) else { continue };
             let names = analyzer_catalog::around(table, &catalog)?;
             let triggers = names.triggers(
@@ -74,17 +74,17 @@ impl Session {
         else {
             return Ok(());
         };
-        let at = cache.iter().take_while(|cached| cached.event != (table.id, operation)).count();
+        let at = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
         if at == cache.len() {
             let (names, updated) = (analyzer_catalog::around(table, &catalog)?, (0..table.columns.len()).collect());
             let triggers =
                 names.triggers(&Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
-            cache.push(DeferredTriggers { event: (table.id, operation), names, triggers });
+            cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog: names, triggers });
         }
         let Some(trigger) = cache[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
             return Ok(());
         };
-        self.with_runtime(&cache[at].names, HostScope::default(), |_, runtime| {
+        self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
             Ok(trigger.call(old, new, &[None, None], runtime).map(drop)?)
         })
     }

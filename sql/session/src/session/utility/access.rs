@@ -33,7 +33,7 @@ impl UtilityStatement for AccessStatement {
         Box::pin(async move {
             let tag = match self {
                 AccessStatement::Change(change) => {
-                    return session.schema_change(SchemaStatement::Access(change), single).await;
+                    return session.run_schema_change(SchemaStatement::Access(change), single).await;
                 }
                 AccessStatement::DropOwned { roles, cascade } => {
                     session.drop_owned(roles, *cascade).await.map(|()| "DROP OWNED")?
@@ -46,7 +46,7 @@ impl UtilityStatement for AccessStatement {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::done(tag))
+            Ok(RunningStatement::completed(tag))
         })
     }
 }
@@ -54,8 +54,8 @@ impl UtilityStatement for AccessStatement {
 impl Session {
     async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
         let request = owned_objects(&self.snapshot(), roles, cascade)?;
-        self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
-        self.schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
+        self.run_schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
+        self.run_schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
     }
 
     async fn create_schema(
@@ -74,19 +74,19 @@ impl Session {
             return Err(SqlError::new(SqlState("42P15"), message));
         }
         let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
-        self.schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
+        self.run_schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
         if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() != (name == "public") {
             return Ok(());
         }
         let path: Vec<String> =
-            [&name].into_iter().chain(self.settings.path().iter()).map(|schema| quoted(schema)).collect();
+            [&name].into_iter().chain(self.settings.search_path().iter()).map(|schema| quoted(schema)).collect();
         let change = AccessChange::Owner {
             class: Class::Schema,
             name: ObjectName::Plain(name),
             if_exists: false,
             to: owner.clone(),
         };
-        self.schema_change(SchemaStatement::Access(&change), false).await?;
+        self.run_schema_change(SchemaStatement::Access(&change), false).await?;
         self.run_as(role, &[format!("{SEARCH_PATH}={}", path.join(", "))], elements).await
     }
 

@@ -39,7 +39,7 @@ use crate::session::{
     },
     host::evaluator::SessionEvaluator,
     protocol::portal::RunningStatement,
-    transaction::retry::Checkpoint,
+    transaction::retry::RetryCheckpoint,
 };
 
 /// A statement that changes the schema.
@@ -108,7 +108,7 @@ pub(crate) async fn update_derived_objects(
 impl Session {
     /// Runs a schema change. `single` means that it is its own transaction: it is then committed here, and retried
     /// after a conflict.
-    pub(crate) async fn schema_change(
+    pub(crate) async fn run_schema_change(
         &mut self,
         statement: SchemaStatement<'_>,
         single: bool,
@@ -120,7 +120,7 @@ impl Session {
                 other => other,
             };
             match result {
-                Ok(tag) => return Ok(RunningStatement::done(tag)),
+                Ok(tag) => return Ok(RunningStatement::completed(tag)),
                 Err(error) if single && self.transaction.may_retry(&error) && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.prepare_retry(&checkpoint).await?;
@@ -132,7 +132,7 @@ impl Session {
 
     /// Rolls back a schema change that has had a conflict, and pauses so that this node can learn of the other change.
     /// An immediate retry would conflict again.
-    pub(crate) async fn prepare_retry(&mut self, checkpoint: &Checkpoint) -> SqlResult<()> {
+    pub(crate) async fn prepare_retry(&mut self, checkpoint: &RetryCheckpoint) -> SqlResult<()> {
         self.gateway.count_retry();
         self.rewind(checkpoint);
         let clock = Arc::clone(&self.gateway.config().clock);
@@ -175,17 +175,17 @@ impl Session {
             true => self.transaction().begin_online_schema_change(statement).await?,
             false => self.transaction().begin_schema_change(statement).await.map(|()| None)?,
         };
-        let txn = self.open(false)?.txn.clone();
+        let txn = self.open_transaction(false)?.txn.clone();
         self.transaction().rebase();
         let base = self.catalog.of(self.backend.database.id);
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && !self.open(false)?.is_only_for_locks;
+                && !self.open_transaction(false)?.is_only_for_locks;
         let (settings, locks_late) = (self.view().timed_settings(), late_lock.is_some());
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction =
             DdlTransaction { snapshot, txn, late_lock, ..self.transaction().ddl_transaction(&settings, single) };
-        let open = self.open(false)?;
+        let open = self.open_transaction(false)?;
         let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let searched = self.view().search_path_and_role(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
@@ -218,7 +218,7 @@ impl Session {
         if let Some(Ddl::Truncate(truncate)) = ddl {
             self.transaction().record_truncate(&before, truncate).boxed().await?;
         }
-        if self.transaction.in_block() && self.open(false)?.txn.is_some() {
+        if self.transaction.in_block() && self.open_transaction(false)?.txn.is_some() {
             xid::assign_xid(&self.gateway, &self.backend).boxed().await?;
         }
         if locks_late {
@@ -401,7 +401,8 @@ impl Session {
         statement: &'a SubscriptionStatement,
         single: bool,
     ) -> BoxFuture<'a, SqlResult<()>> {
-        async move { self.schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop) }.boxed()
+        async move { self.run_schema_change(SchemaStatement::Subscription(statement, None), single).await.map(drop) }
+            .boxed()
     }
 }
 
@@ -451,14 +452,14 @@ impl TransactionAccess<'_> {
 
     /// Checks that the session may run a schema change, and takes its locks.
     pub(crate) async fn begin_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
-        self.admit_schema_change(statement).await?;
+        self.check_ddl_allowed(statement).await?;
         self.lock_changed_tables(&statement).await
     }
 
     /// Authorizes a schema change outside of a transaction block, and takes its table locks. For an online table
     /// rewrite, returns the ACCESS EXCLUSIVE lock without taking it; the rewrite takes it near its end.
     async fn begin_online_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
-        self.admit_schema_change(statement).await?;
+        self.check_ddl_allowed(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
             let table =
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
@@ -473,7 +474,7 @@ impl TransactionAccess<'_> {
     }
 
     /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
-    pub(crate) async fn admit_schema_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
+    pub(crate) async fn check_ddl_allowed(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         let command = match statement {
             SchemaStatement::Ddl(ddl, _) => ddl.tag(),
@@ -488,7 +489,7 @@ impl TransactionAccess<'_> {
             statement,
             SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
         );
-        if is_alter_system { self.check_not_in_past(command) } else { self.admit_write(command, false) }?;
+        if is_alter_system { self.check_not_as_of(command) } else { self.admit_write(command, false) }?;
         statement.authorize(&self.snapshot())
     }
 
@@ -501,7 +502,7 @@ impl TransactionAccess<'_> {
             snapshot: None,
             txn: None,
             settings: settings.clone(),
-            lock_timeout: self.settings.typed.lock_timeout,
+            lock_timeout: self.settings.parsed.lock_timeout,
             guard: self.guard(),
             backend: Arc::clone(self.backend),
             late_lock: None,

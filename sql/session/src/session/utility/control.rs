@@ -14,7 +14,7 @@ use crate::{
     session::{
         Session, TransactionAccess,
         protocol::{
-            portal::{RunningStatement, Tag, no_statement},
+            portal::{CommandTag, RunningStatement, no_statement_error},
             step::{RowBatch, RowShape},
         },
         settings::{ROLE, SESSION_AUTHORIZATION, Settings, descriptions::short_description},
@@ -38,25 +38,26 @@ impl Session {
                 "DEALLOCATE ALL"
             }
             ControlStatement::Deallocate(Some(name)) => {
-                self.statements.remove(name).ok_or_else(|| no_statement(name))?;
+                self.statements.remove(name).ok_or_else(|| no_statement_error(name))?;
                 "DEALLOCATE"
             }
             ControlStatement::Close(None) => self.portals.close_all_cursors().map(|()| "CLOSE CURSOR ALL")?,
             ControlStatement::Close(Some(name)) => self.portals.close_cursor(name).map(|()| "CLOSE CURSOR")?,
             ControlStatement::Notify { channel, payload } => {
-                self.open(false)?;
+                self.open_transaction(false)?;
                 self.backend.pending.lock().notify(channel, payload)?;
                 "NOTIFY"
             }
             ControlStatement::Listen(channel) => {
-                self.transaction().change_channels(Change::Listen(channel.clone())).map(|()| "LISTEN")?
+                self.transaction().queue_listen_change(Change::Listen(channel.clone())).map(|()| "LISTEN")?
             }
             ControlStatement::Unlisten(channel) => {
-                self.transaction().change_channels(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
+                self.transaction()
+                    .queue_listen_change(channel.clone().map_or(Change::UnlistenAll, Change::Unlisten))?;
                 "UNLISTEN"
             }
         };
-        Ok(RunningStatement::done(tag))
+        Ok(RunningStatement::completed(tag))
     }
 
     fn show(&mut self, name: &str) -> SqlResult<RunningStatement> {
@@ -87,7 +88,7 @@ impl Session {
                 self.backend.advisory.unlock_all().await;
                 self.gateway.channels().unlisten(self.backend.pid, None);
                 self.settings_editor().reset_all();
-                self.drop_temporary().await;
+                self.drop_temp_objects().await;
                 "DISCARD ALL"
             }
             DiscardTarget::Plans => {
@@ -99,7 +100,7 @@ impl Session {
                 "DISCARD SEQUENCES"
             }
             DiscardTarget::Temporary => {
-                self.drop_temporary().await;
+                self.drop_temp_objects().await;
                 "DISCARD TEMP"
             }
         })
@@ -108,7 +109,7 @@ impl Session {
 
 impl TransactionAccess<'_> {
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
-    fn change_channels(&mut self, change: Change) -> SqlResult<()> {
+    fn queue_listen_change(&mut self, change: Change) -> SqlResult<()> {
         self.open(false)?;
         self.backend.pending.lock().change(change);
         Ok(())
@@ -128,10 +129,10 @@ fn text_rows(format: &FormatSettings, tag: &str, rows: Vec<Vec<Datum>>) -> Runni
     let width = rows.first().map_or(1, Vec::len);
     let types = vec![PgType::Text.plain(); width];
     let shape = Arc::new(RowShape { types, settings: format.clone() });
-    let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
+    let mut running = RunningStatement::with_tag(CommandTag::Fixed(tag.to_owned()));
     let count = rows.len();
     let datums = rows.into_iter().flatten().collect();
-    running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
+    running.ready_batches = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
     running.shape = shape;
     running
 }

@@ -50,22 +50,22 @@ impl UtilityStatement for DatabaseStatement {
                     return session
                         .create_database(self, name, template.as_deref())
                         .await
-                        .map(|()| RunningStatement::done(tag));
+                        .map(|()| RunningStatement::completed(tag));
                 }
                 DatabaseStatement::Drop { name, force, .. } => {
-                    session.transaction().slots().check_no_active_slots(name).await?;
+                    session.transaction().slot_access().check_no_active_slots(name).await?;
                     if let Ok(database) = session.snapshot().database(name) {
                         subscription::check_none(&session.catalog.of(database.id), name)?;
                     }
-                    leave_database(&session.view(), name, *force).await?;
+                    wait_until_unused(&session.view(), name, *force).await?;
                 }
-                DatabaseStatement::Rename { name, .. } => leave_database(&session.view(), name, false).await?,
+                DatabaseStatement::Rename { name, .. } => wait_until_unused(&session.view(), name, false).await?,
                 DatabaseStatement::Alter { .. }
                 | DatabaseStatement::RefreshVersion { .. }
                 | DatabaseStatement::Comment { .. } => {}
             }
-            session.schema_change(SchemaStatement::Database(self), single).await?;
-            Ok(RunningStatement::done(tag))
+            session.run_schema_change(SchemaStatement::Database(self), single).await?;
+            Ok(RunningStatement::completed(tag))
         })
     }
 }
@@ -92,7 +92,7 @@ impl Session {
                 SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
                 _ => error,
             };
-            leave_database(&self.view(), &template.name, false).await.map_err(in_use)?;
+            wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
         }
         let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
         let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
@@ -101,7 +101,7 @@ impl Session {
 }
 
 /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
-async fn leave_database(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
+async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
     let Ok(database) = view.snapshot().database(name) else { return Ok(()) };
     let (client, clock) = (view.gateway.client().clone(), view.gateway.config().clock.clone());
     let (session_pid, deadline) = (view.backend.pid, clock.now() + LEAVE_TIMEOUT);

@@ -20,7 +20,7 @@ use super::command::SchemaStatement;
 use crate::session::{LocalSession, Session, node::SqlNode};
 
 /// Reads the catalog of all databases from a backup.
-async fn catalog_in(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {
+async fn read_backup_catalog(backup: &mut dyn RecordSource) -> SqlResult<CatalogSnapshot> {
     let range = KeyRange::new(store::rows_of(store::DESCRIPTORS).start, store::rows_of(store::STATISTICS).start);
     let records: Records = backup.read(vec![range]).try_concat().await?;
     journal::catalog_of(records.iter().map(|(key, value)| (&key[..], &value[..])))
@@ -37,7 +37,7 @@ impl Session {
     ) -> SqlResult<Vec<String>> {
         let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
         let (new, txn) = (self.snapshot().database(name)?, self.transaction().txn().await?);
-        let pending = self.open(false)?.pending.as_mut().map(Arc::make_mut);
+        let pending = self.open_transaction(false)?.pending.as_mut().map(Arc::make_mut);
         let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
         let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new);
         let created_roles = guard.run(copy.boxed()).await?;
@@ -55,7 +55,7 @@ impl Session {
             let message = format!("the name of a database must have 1 to {MAX_NAME_BYTES} bytes, and no zero byte");
             return Err(SqlError::new(SqlState::INVALID_NAME, message));
         }
-        let all = catalog_in(&mut *backup).await?;
+        let all = read_backup_catalog(&mut *backup).await?;
         let database = all.database(&database).map_err(|error| {
             let names = Vec::from_iter(all.databases().map(|database| database.name)).join(", ");
             let message = format!("the backup has no database \"{database}\"");
@@ -63,7 +63,7 @@ impl Session {
         })?;
         self.catalog.held().await?;
         self.begin_statement("flaredb restore")?;
-        self.open(false)?;
+        self.open_transaction(false)?;
         let create = DatabaseStatement::Create {
             name: name.clone(),
             owner: None,
@@ -91,7 +91,7 @@ impl SqlNode {
         name: String,
     ) -> BoxFuture<'_, SqlResult<Vec<String>>> {
         Box::pin(async move {
-            let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+            let mut session = LocalSession::new(self.superuser_session(POSTGRES)?);
             let outcome = session.call(move |session| session.restore_database(backup, database, name).boxed()).await;
             session.close().await;
             outcome

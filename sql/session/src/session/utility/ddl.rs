@@ -26,13 +26,13 @@ pub(super) struct WithText<T> {
 
 impl UtilityStatement for PublicationStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.schema_change(SchemaStatement::Publication(self), single))
+        Box::pin(session.run_schema_change(SchemaStatement::Publication(self), single))
     }
 }
 
 impl UtilityStatement for EventTriggerStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.schema_change(SchemaStatement::EventTrigger(self), single))
+        Box::pin(session.run_schema_change(SchemaStatement::EventTrigger(self), single))
     }
 }
 
@@ -41,7 +41,7 @@ impl UtilityStatement for pg::ddl::DropOfNothing {
         Box::pin(async move {
             let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
             session.outbox.add_notices(notices);
-            Ok(RunningStatement::done(self.tag))
+            Ok(RunningStatement::completed(self.tag))
         })
     }
 }
@@ -58,7 +58,7 @@ impl UtilityStatement for pg::settings::FromCurrent {
             match super::classify(&sql, &session.view().session_snapshot().database)? {
                 ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
                 ClassifiedStatement::Command(Command::Define(tag)) => {
-                    session.schema_change(SchemaStatement::Define(&sql, tag), single).await
+                    session.run_schema_change(SchemaStatement::Define(&sql, tag), single).await
                 }
                 ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
             }
@@ -89,7 +89,7 @@ impl UtilityStatement for WithText<Ddl> {
             Ddl::CreateTable(create) => Box::pin(session.create_table(change, create, sql, single)),
             Ddl::Truncate(truncate) => Box::pin(session.truncate(change, truncate, single)),
             Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
-                Box::pin(session.schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
+                Box::pin(session.run_schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
             }
             Ddl::AlterTable(alter)
                 if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
@@ -99,13 +99,13 @@ impl UtilityStatement for WithText<Ddl> {
             Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
                 // Only PostgreSQL's analyser knows the position of a mistake in the bound.
                 let (catalog, session_snapshot) = (session.snapshot(), session.view().session_snapshot());
-                session.schema_change(change, single).await.map_err(|error| {
+                session.run_schema_change(change, single).await.map_err(|error| {
                     located_analyzer_error(sql, &catalog, &session_snapshot)
                         .filter(|found| found.message == error.message)
                         .unwrap_or(error)
                 })
             }),
-            _ => Box::pin(session.schema_change(change, single)),
+            _ => Box::pin(session.run_schema_change(change, single)),
         }
     }
 }
@@ -126,7 +126,7 @@ impl Session {
                 |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
             mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
         }
-        self.schema_change(change, single).await.map_err(|error| {
+        self.run_schema_change(change, single).await.map_err(|error| {
             mistake()
                 .filter(|found| {
                     found.message == error.message
@@ -150,7 +150,7 @@ impl Session {
             let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let done = self.schema_change(change, true).await?;
+        let done = self.run_schema_change(change, true).await?;
         let before = self.snapshot();
         let (parent, partition) = match (before.relation(&alter.name), alter.actions[0].relative()) {
             (Ok(parent), Some(partition)) => (parent, before.relation(partition)?),
@@ -172,15 +172,15 @@ impl Session {
         let (name, partition) = (present_name("partitioned table", parent)?, present_name("partition", partition)?);
         let actions = vec![AlterAction::Detach { partition, mode: DetachMode::Finalize }];
         let finalize = Ddl::AlterTable(AlterTable { name, actions, ..*alter });
-        self.schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
+        self.run_schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
     }
 
     /// Runs CREATE TABLE … LIKE: creates the table with the copied columns and constraints, then its indexes and
     /// comments.
     async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
-        self.open(false)?;
+        self.open_transaction(false)?;
 
-        let (name, exists) = self.view().new_relation(create)?;
+        let (name, exists) = self.view().resolve_new_name(create)?;
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
@@ -195,18 +195,18 @@ impl Session {
             comments.extend(copy.statistics.into_iter().chain(copy.comments));
         }
         for step in std::iter::once(Ddl::CreateTable(whole)).chain(indexes) {
-            self.schema_change(SchemaStatement::Ddl(&step, sql), false).await?;
+            self.run_schema_change(SchemaStatement::Ddl(&step, sql), false).await?;
         }
         for like in create.likes.iter().filter(|_| !exists) {
             comments.extend(definition::part_comments(&self.snapshot(), like, &name)?);
         }
         for text in comments {
-            self.schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
+            self.run_schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
         }
         if single {
             self.commit().await?;
         }
-        Ok(RunningStatement::done("CREATE TABLE"))
+        Ok(RunningStatement::completed("CREATE TABLE"))
     }
 }
 

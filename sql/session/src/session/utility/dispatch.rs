@@ -13,8 +13,8 @@ use pg::{
 use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, parse_one, split_points};
 
 use super::{
-    ClassifiedStatement, UtilityStatement, ddl::WithText, load::LoadStatement, materialized::CreateMaterializedView,
-    shared, two_phase::PrepareTransaction,
+    ClassifiedStatement, UtilityStatement, ddl::WithText, into_arc, load::LoadStatement,
+    materialized::CreateMaterializedView, two_phase::PrepareTransaction,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -36,10 +36,10 @@ pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStateme
         Ok(Command::Utility(parsed)) => classify_utility(&parsed, sql, database),
         // PostgreSQL's grammar has neither SPLIT nor namespaces.
         Err(error) if is_syntax_error(&error) && begins_with(sql, &["CREATE", "ALTER"]) => {
-            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(shared(split))).ok_or(error)
+            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Utility(into_arc(split))).ok_or(error)
         }
         Err(error) if is_syntax_error(&error) && begins_with(sql, &["GRANT", "REVOKE"]) => {
-            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(shared(grant))).ok_or(error)
+            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Utility(into_arc(grant))).ok_or(error)
         }
         other => other.map(ClassifiedStatement::Command),
     }
@@ -50,22 +50,22 @@ pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStateme
 fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let located = |error| SqlError::located(error, sql);
     let statement = match parsed.subject() {
-        Subject::Maintenance => Ok(Some(shared(Maintenance::of(parsed).map_err(located)?))),
-        Subject::Reindex => Ok(Some(shared(Reindex::of(parsed).map_err(located)?))),
+        Subject::Maintenance => Ok(Some(into_arc(Maintenance::of(parsed).map_err(located)?))),
+        Subject::Reindex => Ok(Some(into_arc(Reindex::of(parsed).map_err(located)?))),
         Subject::CommitPrepared => return Err(SqlError::unsupported("COMMIT PREPARED")),
         Subject::RollbackPrepared => return Err(SqlError::unsupported("ROLLBACK PREPARED")),
-        Subject::PrepareTransaction => Ok(Some(shared(PrepareTransaction))),
-        Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(shared)),
-        Subject::FromCurrent => Ok(FromCurrent::of(parsed).map(shared)),
-        Subject::Drop => Ok(DropOfNothing::of(parsed).map(shared)),
-        Subject::Set => SetStatement::of(parsed).map(|set| set.map(shared)),
-        Subject::Access => AccessStatement::of(parsed).map(|access| access.map(shared)),
-        Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(shared)),
-        Subject::Database => pg::DatabaseStatement::of(parsed).map(|statement| statement.map(shared)),
-        Subject::Role => pg::RoleStatement::of(parsed).map(|statement| statement.map(shared)),
-        Subject::EventTrigger => EventTriggerStatement::of(parsed).map(|statement| statement.map(shared)),
-        Subject::Subscription => SubscriptionStatement::of(parsed).map(|statement| statement.map(shared)),
-        Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(shared)),
+        Subject::PrepareTransaction => Ok(Some(into_arc(PrepareTransaction))),
+        Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_arc)),
+        Subject::FromCurrent => Ok(FromCurrent::of(parsed).map(into_arc)),
+        Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_arc)),
+        Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_arc)),
+        Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_arc)),
+        Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(into_arc)),
+        Subject::Database => pg::DatabaseStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::Role => pg::RoleStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::EventTrigger => EventTriggerStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::Subscription => SubscriptionStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(into_arc)),
         _ => Ok(None),
     };
     let classified = match statement {
@@ -73,7 +73,7 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Ok(None) => classify_definition(parsed, sql, database),
         Err(error) => Err(located(error)),
     };
-    Ok(classified.unwrap_or_else(|error| ClassifiedStatement::Utility(shared(RejectedStatement(error)))))
+    Ok(classified.unwrap_or_else(|error| ClassifiedStatement::Utility(into_arc(RejectedStatement(error)))))
 }
 
 /// Classifies DDL for the objects of a schema, LOCK and SET CONSTRAINTS. Fails with 0A000 for any other statement.
@@ -88,12 +88,12 @@ fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> S
             // Limit the length of operator chains (`a + b + …`) as for a query. The table's expressions, such as
             // defaults, are later parsed by the same code as queries.
             operator_chains::check_text(sql, 1)?;
-            shared(WithText { statement: *ddl, sql: sql.to_owned() })
+            into_arc(WithText { statement: *ddl, sql: sql.to_owned() })
         }
-        Some(Utility::CreateMaterializedView(create)) => shared(CreateMaterializedView(*create)),
-        Some(Utility::Refresh(refresh)) => shared(refresh),
-        Some(Utility::Lock(statement)) => shared(WithText { statement, sql: sql.to_owned() }),
-        Some(Utility::SetConstraints(set)) => shared(set),
+        Some(Utility::CreateMaterializedView(create)) => into_arc(CreateMaterializedView(*create)),
+        Some(Utility::Refresh(refresh)) => into_arc(refresh),
+        Some(Utility::Lock(statement)) => into_arc(WithText { statement, sql: sql.to_owned() }),
+        Some(Utility::SetConstraints(set)) => into_arc(set),
         None => {
             let verb = parsed.text().split_whitespace().next().unwrap_or_default();
             return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));

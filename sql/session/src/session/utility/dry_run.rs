@@ -46,7 +46,7 @@ impl Session {
     /// Makes the dry run of a statement, without taking locks. Fails as the statement would on empty tables.
     pub(crate) async fn dry_run(&mut self, statement: SchemaStatement<'_>) -> SqlResult<DryRun> {
         gateway::thread::enter().await?;
-        self.transaction().admit_schema_change(statement).await?;
+        self.transaction().check_ddl_allowed(statement).await?;
         self.transaction().rebase();
         let (actual, empty) = (self.snapshot(), self.gateway.new_ids(1).await?);
         let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));

@@ -44,19 +44,19 @@ use crate::{
 
 /// What the event triggers of one running DDL command can ask about it.
 #[derive(Default)]
-pub(crate) struct CommandFrame {
+pub(crate) struct EventTriggerState {
     tag: &'static str,
     /// The event whose triggers are running; `None` while the command itself runs.
     pub event: Option<DdlEvent>,
     /// The command once it has run. For CREATE SCHEMA, the statements within it follow.
-    executed: Vec<ExecutedCommand>,
-    dropped: Option<DroppedObjects>,
+    commands: Vec<ExecutedCommand>,
+    dropped_objects: Option<DroppedObjects>,
     /// The command's events `table_rewrite`.
     pub rewrites: RewriteEvents,
 }
 
 /// Returns the error for a function that is called outside of `place` (39P03).
-fn outside_of_trigger(function: &str, place: &str) -> SqlError {
+fn not_in_trigger_error(function: &str, place: &str) -> SqlError {
     SqlError::new(SqlState("39P03"), format!("{function}() can only be called in {place} event trigger function"))
 }
 
@@ -73,26 +73,26 @@ fn ddl_command(sql: &str) -> Option<(ParsedStatement, DdlCommand)> {
 }
 
 impl RoutineState {
-    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut CommandFrame> {
+    pub(crate) fn command_frame(&mut self) -> SqlResult<&mut EventTriggerState> {
         self.ddl_commands.last_mut().ok_or_else(|| SqlError::internal("no DDL command runs"))
     }
 
     /// Returns the command whose event triggers are running, if the event is `required`.
-    fn firing_command(&self, required: Option<DdlEvent>) -> Option<&CommandFrame> {
+    fn firing_command(&self, required: Option<DdlEvent>) -> Option<&EventTriggerState> {
         let frame = self.ddl_commands.last()?;
         frame.event.filter(|event| required.is_none_or(|required| required == *event)).map(|_| frame)
     }
 
     /// Implements `pg_event_trigger_dropped_objects`, which is called `name`.
     pub(crate) fn dropped_objects(&self, name: &str) -> SqlResult<Rows> {
-        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped.as_ref());
-        dropped.ok_or_else(|| outside_of_trigger(name, "a sql_drop"))?.rows()
+        let dropped = self.firing_command(Some(DdlEvent::SqlDrop)).and_then(|frame| frame.dropped_objects.as_ref());
+        dropped.ok_or_else(|| not_in_trigger_error(name, "a sql_drop"))?.rows()
     }
 
     /// Implements `pg_event_trigger_table_rewrite_oid` and `pg_event_trigger_table_rewrite_reason`.
     pub(crate) fn table_rewrite(&self, name: &str) -> SqlResult<Datum> {
         let frame = self.firing_command(Some(DdlEvent::TableRewrite));
-        let (table, reasons) = frame.ok_or_else(|| outside_of_trigger(name, "a table_rewrite"))?.rewrites.current;
+        let (table, reasons) = frame.ok_or_else(|| not_in_trigger_error(name, "a table_rewrite"))?.rewrites.current;
         Ok(if name.ends_with("oid") { Datum::Oid(table) } else { Datum::Int4(reasons) })
     }
 }
@@ -112,15 +112,18 @@ impl Session {
         };
         let frames = &self.transaction.routines.ddl_commands;
         if frames.last().is_some_and(|frame| frame.tag == "CREATE SCHEMA" && frame.event.is_none()) {
-            let mut watched = WatchedCommand { session: self, parsed: &parsed, command: &command };
+            let mut watched = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
             let (done, executed) = watched.run_and_record(portal, false).await?;
-            self.transaction.routines.command_frame()?.executed.push(executed);
+            self.transaction.routines.command_frame()?.commands.push(executed);
             return Ok(done);
         }
         let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
         loop {
-            self.transaction.routines.ddl_commands.push(CommandFrame { tag: command.tag, ..CommandFrame::default() });
-            let mut watched = WatchedCommand { session: self, parsed: &parsed, command: &command };
+            self.transaction
+                .routines
+                .ddl_commands
+                .push(EventTriggerState { tag: command.tag, ..EventTriggerState::default() });
+            let mut watched = EventTriggerRunner { session: self, parsed: &parsed, command: &command };
             let result = watched.run_between_events(portal, single).await;
             self.transaction.routines.ddl_commands.truncate(depth);
             match result {
@@ -155,13 +158,13 @@ impl Session {
 }
 
 /// A running DDL command in a database that may have event triggers.
-pub(super) struct WatchedCommand<'a> {
+pub(super) struct EventTriggerRunner<'a> {
     pub session: &'a mut Session,
     pub parsed: &'a ParsedStatement,
     command: &'a DdlCommand,
 }
 
-impl WatchedCommand<'_> {
+impl EventTriggerRunner<'_> {
     async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let (tag, is_apart) = (self.command.tag, single && self.command.is_concurrent);
         self.session.transaction().admit_write(tag, false)?;
@@ -182,9 +185,9 @@ impl WatchedCommand<'_> {
         let (done, executed) = self.run_and_record(portal, is_apart).await?;
         self.session.fire_remaining_rewrites()?;
         let frame = self.session.transaction.routines.command_frame()?;
-        frame.dropped = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
-        frame.executed.insert(0, executed);
-        if frame.dropped.is_some() {
+        frame.dropped_objects = named.map(|named| executed.dropped(named)).filter(|dropped| !dropped.is_empty());
+        frame.commands.insert(0, executed);
+        if frame.dropped_objects.is_some() {
             self.fire_event(DdlEvent::SqlDrop).await?;
         }
         self.fire_event(DdlEvent::CommandEnd).await?;
@@ -209,7 +212,7 @@ impl WatchedCommand<'_> {
             // The command has committed, so its tables are no longer among the transaction's changes.
             written.extend(self.session.snapshot().tables().map(|table| table.id));
         }
-        if let Some(pending) = &self.session.open(false)?.pending {
+        if let Some(pending) = &self.session.open_transaction(false)?.pending {
             written.extend(pending.changes.put.iter().map(|table| table.id));
             written.extend(pending.changes.put_sequences.iter().map(|sequence| sequence.id));
             written.extend(pending.changes.put_objects.iter().map(|object| object.id));
@@ -240,7 +243,7 @@ impl WatchedCommand<'_> {
     /// undoes them. Like PostgreSQL, fails with 0A000 if DROP INDEX would have to commit any.
     async fn check_concurrent_command(&mut self) -> SqlResult<()> {
         let has_xid = self.session.backend.xid() != 0;
-        let open = self.session.open(false)?;
+        let open = self.session.open_transaction(false)?;
         let has_written = |txn: &kv::Txn| txn.write_count() > 0 || txn.lock_place() != kv::LockPlace::default();
         if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
             return Ok(());
@@ -292,8 +295,8 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
 pub(crate) fn executed_commands(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
     let (frame, now) = (
-        view.transaction.routines.firing_command(None).ok_or_else(|| outside_of_trigger(name, "an"))?,
+        view.transaction.routines.firing_command(None).ok_or_else(|| not_in_trigger_error(name, "an"))?,
         view.snapshot(),
     );
-    Ok(frame.executed.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
+    Ok(frame.commands.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

@@ -34,7 +34,7 @@ impl UtilityStatement for LoadStatement {
                 library if pg::extensions::named(library).is_some() => {}
                 library => return Err(SqlError::unsupported(format!("LOAD of the library \"{library}\""))),
             }
-            Ok(RunningStatement::done("LOAD"))
+            Ok(RunningStatement::completed("LOAD"))
         })
     }
 }

@@ -63,7 +63,7 @@ impl UtilityStatement for Maintenance {
             session.transaction.routines.is_in_vacuum |= is_vacuum;
             let result = session.maintain_all(self, &catalog, single).await;
             session.transaction.routines.is_in_vacuum = was_in_vacuum;
-            result.map(|()| RunningStatement::done(self.tag))
+            result.map(|()| RunningStatement::completed(self.tag))
         })
     }
 }
@@ -106,8 +106,8 @@ impl Session {
         let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
-        self.open(false)?;
-        self.schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
+        self.open_transaction(false)?;
+        self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
@@ -163,7 +163,7 @@ impl Session {
         let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
         let lock_request =
             TableLockRequest { wait: !statement.skip_locked, ..self.settings.lock_request(statement.tag) };
-        self.transaction().check_not_in_past(statement.tag)?;
+        self.transaction().check_not_as_of(statement.tag)?;
         self.catalog.held().await?;
         let locked = if table_locks::is_uncommitted(&self.catalog, table.id) {
             Ok(())

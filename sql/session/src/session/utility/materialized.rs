@@ -18,7 +18,7 @@ use crate::{
     session::{
         Session,
         protocol::portal::RunningStatement,
-        query::create_as::{CreateAsOutcome, lift_privileges, set_protection},
+        query::create_as::{CreateAsOutcome, allow_owner_to_fill, set_protection},
     },
 };
 
@@ -32,7 +32,7 @@ impl UtilityStatement for CreateMaterializedView {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.open(false)?;
+            session.open_transaction(false)?;
             let tag = match session.make_and_fill(&self.0, &[], &[], true).await? {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
@@ -40,7 +40,7 @@ impl UtilityStatement for CreateMaterializedView {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::done(tag))
+            Ok(RunningStatement::completed(tag))
         })
     }
 }
@@ -51,12 +51,12 @@ impl UtilityStatement for Refresh {
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            session.open(false)?;
+            session.open_transaction(false)?;
             session.refresh_materialized_view(&self.name, self.concurrently, self.with_data).await?;
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::done("REFRESH MATERIALIZED VIEW"))
+            Ok(RunningStatement::completed("REFRESH MATERIALIZED VIEW"))
         })
     }
 }
@@ -72,7 +72,7 @@ impl Session {
                     first = executor.row().next().cloned();
                     Ok(false)
                 })?;
-                return self.transaction().return_sequence_values().map(|()| first);
+                return self.transaction().return_unused_values().map(|()| first);
             }
         }
     }
@@ -134,10 +134,10 @@ impl Session {
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };
-        self.schema_change(SchemaStatement::Materialized(&change), false).await?;
-        let lifted = lift_privileges(&mut self.transaction(), &shown)?;
+        self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
+        let lifted = allow_owner_to_fill(&mut self.transaction(), &shown)?;
         // The query runs as the view's owner, whoever asks for the refresh.
-        let deferred = self.open(false)?.deferred.lock().count();
+        let deferred = self.open_transaction(false)?.deferred.lock().count();
         let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query),
@@ -145,7 +145,7 @@ impl Session {
             (false, false) => Ok(()),
         };
         // A deferred trigger would run as the user who commits.
-        let has_deferred = self.open(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
+        let has_deferred = self.open_transaction(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
         let filled =
             filled.and(if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) });
         self.settings.leave_frames(depth);
@@ -158,7 +158,7 @@ impl Session {
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let change = Change::Close { name: &shown, query: None, populated: with_data };
-        self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
         Ok(())
     }
 }

@@ -70,7 +70,7 @@ pub enum ClassifiedStatement {
     Command(Command),
 }
 
-fn shared<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
+fn into_arc<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
     Arc::new(statement)
 }
 
@@ -110,16 +110,16 @@ impl UtilityStatement for pg::RoleStatement {
                 }
                 session.gateway.check_cluster_version(assignment.feature().as_slice()).await?;
                 let checked = Self::SystemSetting { name: assignment.name.to_owned(), value: assignment.value };
-                return session.schema_change(SchemaStatement::Role(&checked), single).await;
+                return session.run_schema_change(SchemaStatement::Role(&checked), single).await;
             }
-            session.schema_change(SchemaStatement::Role(self), single).await
+            session.run_schema_change(SchemaStatement::Role(self), single).await
         })
     }
 }
 
 impl UtilityStatement for AlterDomain {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(session.schema_change(SchemaStatement::Domain(self), single))
+        Box::pin(session.run_schema_change(SchemaStatement::Domain(self), single))
     }
 }
 
@@ -134,7 +134,7 @@ impl UtilityStatement for SetStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.settings_editor().run_set(self, single)?;
-            Ok(RunningStatement::done(self.tag))
+            Ok(RunningStatement::completed(self.tag))
         })
     }
 }

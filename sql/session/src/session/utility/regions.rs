@@ -23,7 +23,7 @@ use super::command::SchemaStatement;
 use crate::session::{
     Session,
     protocol::{outbox::Outbox, portal::RunningStatement},
-    query::run::guarded,
+    query::run::run_interruptible,
 };
 
 impl Session {
@@ -39,8 +39,8 @@ impl Session {
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let table = match &split.target {
-            Target::Create(create) => return self.create_split(create, split).await,
-            Target::Table { name, if_exists } => split_table(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
+            Target::Create(create) => return self.create_split_table(create, split).await,
+            Target::Table { name, if_exists } => table_to_split(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
             Target::Index { name, if_exists } => table_of_index(&self.snapshot(), &mut self.outbox, name, *if_exists)?,
         };
         if let Some(table) = table {
@@ -48,11 +48,15 @@ impl Session {
             let keys = split_keys_of(&self.gateway, &self.settings.format, &mut self.outbox, &table, split)?;
             self.split_at_keys(keys).await?;
         }
-        Ok(RunningStatement::done(tag))
+        Ok(RunningStatement::completed(tag))
     }
 
     /// Runs CREATE TABLE … SPLIT. The table is committed before the split, so a failed split is only a warning.
-    async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<RunningStatement> {
+    async fn create_split_table(
+        &mut self,
+        create: &CreateTable,
+        split: &SplitStatement,
+    ) -> SqlResult<RunningStatement> {
         // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
         with_constant_env(&self.gateway, &self.settings.format, |env| {
@@ -63,8 +67,9 @@ impl Session {
             existing.map(|table: Table| table.id)
         };
         let before = is_there(self);
-        let created =
-            self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(create.clone()), "CREATE TABLE"), true).await?;
+        let created = self
+            .run_schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(create.clone()), "CREATE TABLE"), true)
+            .await?;
         let snapshot = self.snapshot();
         match snapshot.table(&described.schema, &described.name).cloned() {
             Some(table) if before.is_none() => {
@@ -82,7 +87,7 @@ impl Session {
 
     /// Asks PD to split regions at `keys`, and waits until each key is a region boundary.
     async fn split_at_keys(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
-        guarded(self, split_at(self.gateway.config().clone(), keys)).await
+        run_interruptible(self, split_at(self.gateway.config().clone(), keys)).await
     }
 }
 
@@ -97,7 +102,7 @@ fn skip_missing(outbox: &mut Outbox, name: &str) -> Option<Table> {
     None
 }
 
-fn split_table(
+fn table_to_split(
     catalog: &CatalogSnapshot,
     outbox: &mut Outbox,
     name: &ObjectName,

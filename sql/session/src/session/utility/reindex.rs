@@ -30,7 +30,7 @@ use crate::session::{
 const TAG: &str = "REINDEX";
 
 /// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
-type Selection = (u32, Option<Vec<u32>>);
+type TableIndexes = (u32, Option<Vec<u32>>);
 
 impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {
@@ -42,8 +42,8 @@ impl UtilityStatement for Reindex {
 
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            check_single(single || !self.concurrently, "CONCURRENTLY")?;
-            session.transaction().check_not_in_past(TAG)?;
+            check_not_in_block(single || !self.concurrently, "CONCURRENTLY")?;
+            session.transaction().check_not_as_of(TAG)?;
             session.catalog.held().await?;
             for (table, indexes) in indexes_to_rebuild(&mut session.transaction(), self, single)? {
                 session.reindex(table, indexes.as_deref(), self.concurrently).await?;
@@ -54,13 +54,13 @@ impl UtilityStatement for Reindex {
             if single {
                 session.commit().await?;
             }
-            Ok(RunningStatement::done(TAG))
+            Ok(RunningStatement::completed(TAG))
         })
     }
 }
 
 /// Fails with 25001 if a form of REINDEX that commits internally is used inside a transaction block.
-fn check_single(single: bool, form: &str) -> SqlResult<()> {
+fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
     let message = format!("REINDEX {form} cannot run inside a transaction block");
     if single { Ok(()) } else { Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message)) }
 }
@@ -81,7 +81,7 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
 }
 
 /// Returns the error of REINDEX CONCURRENTLY for a system table.
-fn concurrently_on_system() -> SqlError {
+fn system_reindex_error() -> SqlError {
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently")
 }
 
@@ -105,11 +105,11 @@ fn skip_warning(table: &TableDescriptor, codec: &IndexCodec, is_named: bool) -> 
 impl Session {
     /// Rebuilds these indexes of the table `id`, or all for `None`. A table that was dropped meanwhile is skipped.
     async fn reindex(&mut self, id: u32, indexes: Option<&[u32]>, concurrently: bool) -> SqlResult<()> {
-        self.open(false)?;
+        self.open_transaction(false)?;
         if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
             let rebuild = pg::ddl::Ddl::RebuildKeys(pg::ddl::RelationName::qualified(&table.schema, &table.name));
-            return self.schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
+            return self.run_schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.transaction().lock_tables_for(TAG, |_| vec![(id, mode)]).await?;
@@ -148,7 +148,7 @@ impl Session {
                 && table.check_collator_versions().is_ok()
         };
         let Some(table) = self.snapshot().by_id(id).cloned().filter(has_expressions) else { return Ok(()) };
-        self.open(false)?;
+        self.open_transaction(false)?;
         let target = &Target::new(table);
         for index in &target.indexes {
             if index.descriptor.public && index.calls_users() {
@@ -172,7 +172,7 @@ impl Session {
         self.transaction().commit_filling(filling).await?;
         if !index.public {
             let (base, complete_at) = (self.catalog.of(self.backend.database.id), reader.main().read_ts().await?);
-            let pending = self.open(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
+            let pending = self.open_transaction(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             set_state(&mut valid, index.id, true, false);
             Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
@@ -187,7 +187,7 @@ fn indexes_to_rebuild(
     access: &mut TransactionAccess<'_>,
     statement: &Reindex,
     single: bool,
-) -> SqlResult<Vec<Selection>> {
+) -> SqlResult<Vec<TableIndexes>> {
     let catalog = access.snapshot();
     let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
     let whole = |table: &Table| (table.id, None);
@@ -195,10 +195,10 @@ fn indexes_to_rebuild(
         scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
             let is_index = matches!(scope, ReindexScope::Index(_));
             let Some(table) = named_table(&catalog, name, is_index)? else {
-                return if statement.concurrently { Err(concurrently_on_system()) } else { Ok(Vec::new()) };
+                return if statement.concurrently { Err(system_reindex_error()) } else { Ok(Vec::new()) };
             };
             if table.family.partitioned_by.is_some() {
-                check_single(single, if is_index { "INDEX" } else { "TABLE" })?;
+                check_not_in_block(single, if is_index { "INDEX" } else { "TABLE" })?;
             } else if table.relation_names().count() == 1 {
                 let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
                 let message = format!("table \"{}\" has no indexes {what}", table.name);
@@ -213,7 +213,7 @@ fn indexes_to_rebuild(
             })
         }
         ReindexScope::Schema(name) => {
-            check_single(single, "SCHEMA")?;
+            check_not_in_block(single, "SCHEMA")?;
             catalog.check_owner(&catalog.securable_schema(name)?)?;
             if statement.concurrently && name == "pg_catalog" {
                 let message = "cannot reindex system catalogs concurrently, skipping all";
@@ -223,9 +223,9 @@ fn indexes_to_rebuild(
         }
         scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
             let is_system = matches!(scope, ReindexScope::System(_));
-            check_single(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
+            check_not_in_block(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
             if is_system && statement.concurrently {
-                return Err(concurrently_on_system());
+                return Err(system_reindex_error());
             }
             if name.as_ref().is_some_and(|name| *name != access.backend.database.name) {
                 let message = "can only reindex the currently open database";

@@ -37,7 +37,7 @@ const RESET_STATISTICS: u32 = 6232;
 
 impl UtilityStatement for SubscriptionStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(SubscriptionCommand { session, statement: self, single }.run())
+        Box::pin(SubscriptionCommand { session, statement: self, is_autocommit: single }.run())
     }
 }
 
@@ -64,13 +64,13 @@ struct SubscriptionCommand<'a> {
     session: &'a mut Session,
     statement: &'a SubscriptionStatement,
     /// Whether the statement is alone in its message and outside of a transaction.
-    single: bool,
+    is_autocommit: bool,
 }
 
 impl SubscriptionCommand<'_> {
     async fn run(mut self) -> SqlResult<RunningStatement> {
-        let SubscriptionCommand { statement, single, .. } = self;
-        self.session.transaction().admit_schema_change(SchemaStatement::Subscription(statement, None)).await?;
+        let SubscriptionCommand { statement, is_autocommit: single, .. } = self;
+        self.session.transaction().check_ddl_allowed(SchemaStatement::Subscription(statement, None)).await?;
         let creates_slot = matches!(&statement.action, SubscriptionAction::Create { options, .. } if options.create_slot != Some(false));
         if creates_slot {
             let command = "CREATE SUBSCRIPTION ... WITH (create_slot = true)";
@@ -82,7 +82,7 @@ impl SubscriptionCommand<'_> {
                 if error.sqlstate == SqlState::UNDEFINED_OBJECT =>
             {
                 self.session.outbox.add_notice(notice(Severity::Notice, format!("{}, skipping", error.message)));
-                return Ok(RunningStatement::done(statement.tag()));
+                return Ok(RunningStatement::completed(statement.tag()));
             }
             (object, _) => object?,
         };
@@ -95,7 +95,7 @@ impl SubscriptionCommand<'_> {
         if statement.fetches_tables().is_some() {
             return self.change_with_tables(&subscription, creates_slot).await;
         }
-        let done = self.session.schema_change(SchemaStatement::Subscription(statement, None), single).await?;
+        let done = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
             let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
                            to subscribe the tables";
@@ -161,8 +161,10 @@ impl SubscriptionCommand<'_> {
             let message = format!("created replication slot \"{slot}\" on publisher");
             self.session.outbox.add_notice(notice(Severity::Notice, message));
         }
-        let done =
-            self.session.schema_change(SchemaStatement::Subscription(self.statement, Some(&tables)), self.single).await;
+        let done = self
+            .session
+            .run_schema_change(SchemaStatement::Subscription(self.statement, Some(&tables)), self.is_autocommit)
+            .await;
         if let (Err(error), Some(slot)) = (&done, slot)
             && error.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
             && let Err(error) = guard.run(publisher.drop_slot(slot)).await
@@ -194,7 +196,7 @@ impl SubscriptionCommand<'_> {
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
         let dropped = async {
             if let Some(origin) = &origin {
-                take_from_worker(origin, &client, holder).await?;
+                take_over_origin(origin, &client, holder).await?;
             }
             publisher.drop_slot(slot).await
         };
@@ -202,7 +204,9 @@ impl SubscriptionCommand<'_> {
             Ok(()) => {
                 let message = format!("dropped replication slot \"{slot}\" on publisher");
                 self.session.outbox.add_notice(notice(Severity::Notice, message));
-                self.session.schema_change(SchemaStatement::Subscription(self.statement, None), self.single).await
+                self.session
+                    .run_schema_change(SchemaStatement::Subscription(self.statement, None), self.is_autocommit)
+                    .await
             }
             Err(error) => Err(error),
         };
@@ -264,7 +268,7 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
 }
 
 /// Ends the session that holds an origin, and makes `holder` hold it.
-async fn take_from_worker(origin: &Origin, client: &kv::Client, holder: origin::Holder) -> SqlResult<()> {
+async fn take_over_origin(origin: &Origin, client: &kv::Client, holder: origin::Holder) -> SqlResult<()> {
     let mut attempts_left = TAKEOVER_ATTEMPTS;
     loop {
         let former = origin.newest_progress(client).await?.holder;

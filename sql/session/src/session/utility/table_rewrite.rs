@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use pg::ddl::{Ddl, DdlEvent, Utility};
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
-use super::{command::SchemaStatement, dry_run::DryRun, event_triggers::WatchedCommand};
+use super::{command::SchemaStatement, dry_run::DryRun, event_triggers::EventTriggerRunner};
 use crate::session::{Session, transaction::RoutineState};
 
 /// The oid of a table that is rewritten, and the reasons.
@@ -108,7 +108,7 @@ impl RoutineState {
 
     /// Returns the catalog that system tables and built-in functions describe. That is the session's `catalog`, except
     /// that a `table_rewrite` trigger sees the new definitions of its command.
-    pub(crate) fn described_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
+    pub(crate) fn introspection_catalog(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         self.firing_rewrites().fold(catalog, |catalog, rewrites| {
             let mut cached = rewrites.catalogs.lock();
             cached.take_if(|[base, _]| !Arc::ptr_eq(base, &catalog));
@@ -161,9 +161,9 @@ impl Session {
         let frame = self.transaction.routines.ddl_commands.last().filter(|frame| frame.event.is_none());
         let position = frame.and_then(|frame| frame.rewrites.queue.iter().position(|(oid, _)| *oid == oids::of(table)));
         let Some(position) = position else { return Ok(()) };
-        let before = self.open(false)?.pending.clone();
+        let before = self.open_transaction(false)?.pending.clone();
         self.fire_rewrites(position + 1)?;
-        let (after, none) = (self.open(false)?.pending.clone(), CatalogChanges::default());
+        let (after, none) = (self.open_transaction(false)?.pending.clone(), CatalogChanges::default());
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
         match has_same_changes(old, new) {
             true => Ok(()),
@@ -179,7 +179,7 @@ impl Session {
     }
 }
 
-impl WatchedCommand<'_> {
+impl EventTriggerRunner<'_> {
     /// Finds the tables that a command rewrites, and fires the event of the first one. Before that, fails with any
     /// error of the command that does not depend on rows.
     pub(crate) async fn begin_rewrites(&mut self) -> SqlResult<()> {

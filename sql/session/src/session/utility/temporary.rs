@@ -27,7 +27,7 @@ impl Session {
         };
         let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
         emptied.retain(|table| table.family.partitioned_by.is_none());
-        let open = self.open(false)?;
+        let open = self.open_transaction(false)?;
         // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
         // `read_only` is safe, because no more statements follow.
         open.read_only = false;
@@ -71,15 +71,15 @@ impl Session {
     }
 
     /// Drops all objects in the session's temporary schema.
-    pub(crate) async fn drop_temporary(&mut self) {
+    pub(crate) async fn drop_temp_objects(&mut self) {
         if self.names.has_temporary {
             // In a transaction block `has_temporary` stays set, because a ROLLBACK would bring the tables back.
             self.names.has_temporary = self.transaction.in_block();
-            self.empty_schema(&self.view().temporary_schema()).await;
+            self.drop_schema_contents(&self.view().temporary_schema()).await;
         }
     }
 
-    async fn empty_schema(&mut self, schema: &str) {
+    async fn drop_schema_contents(&mut self, schema: &str) {
         let (catalog, single) = (self.snapshot(), !self.transaction.in_block());
         let members = catalog.members_of(schema).into_iter();
         let (request, notices) = (
@@ -89,11 +89,11 @@ impl Session {
         if request.named.is_empty() {
             return;
         }
-        let was_read_only = self.open(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
-        if let Err(error) = Box::pin(self.schema_change(SchemaStatement::Drop(&request), single)).await {
+        let was_read_only = self.open_transaction(false).is_ok_and(|open| std::mem::take(&mut open.read_only));
+        if let Err(error) = Box::pin(self.run_schema_change(SchemaStatement::Drop(&request), single)).await {
             tracing::warn!(schema, %error, "temporary objects could not be dropped");
         }
-        self.transaction.open().into_iter().for_each(|open| open.read_only = was_read_only);
+        self.transaction.as_open_mut().into_iter().for_each(|open| open.read_only = was_read_only);
         self.outbox.truncate_notices(notices);
     }
 }
@@ -101,14 +101,14 @@ impl Session {
 impl SqlNode {
     /// Drops the temporary objects left by sessions whose node has stopped or restarted. Does nothing unless all nodes
     /// answer, because the sessions of an unreachable node may still be running.
-    pub(crate) async fn drop_orphans(self: &Arc<Self>) -> SqlResult<()> {
+    pub(crate) async fn drop_orphaned_temp(self: &Arc<Self>) -> SqlResult<()> {
         let all = self.gateway.known_catalog();
         let mut schemas = Vec::new();
         for database in all.databases() {
             let catalog = self.gateway.known_database(database.id);
             let others = oids::temporary_schemas(&catalog)
                 .into_iter()
-                .filter(|schema| gateway_of(schema) != Some(self.gateway.id()));
+                .filter(|schema| owner_gateway_id(schema) != Some(self.gateway.id()));
             schemas.extend(others.map(|schema| (database.name.clone(), schema.to_owned())));
         }
         if schemas.is_empty() {
@@ -121,9 +121,9 @@ impl SqlNode {
             return Ok(());
         }
         for (database, schema) in schemas {
-            if gateway_of(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
-                let mut session = self.administrator(&database)?;
-                gateway::thread::drive(async move { session.empty_schema(&schema).await }).await;
+            if owner_gateway_id(&schema).is_some_and(|id| answers.iter().all(|(_, answer)| answer.gateway_id != id)) {
+                let mut session = self.superuser_session(&database)?;
+                gateway::thread::drive(async move { session.drop_schema_contents(&schema).await }).await;
             }
         }
         Ok(())
@@ -131,7 +131,7 @@ impl SqlNode {
 }
 
 /// Returns the id of the gateway whose session owns a temporary schema.
-fn gateway_of(schema: &str) -> Option<u64> {
+fn owner_gateway_id(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }
 

@@ -20,7 +20,7 @@ pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: Out
         spill: view.gateway.spill_space(view.backend),
     };
     let (format, session_snapshot) = (view.settings.format.clone(), Arc::new(view.session_snapshot()));
-    let settings = OutputSettings { format, session_snapshot, encoding: view.settings.typed.client_encoding };
+    let settings = OutputSettings { format, session_snapshot, encoding: view.settings.parsed.client_encoding };
     Box::pin(Decoder::new(source, start, options, settings)).await
 }
 
@@ -28,9 +28,9 @@ pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: Out
 struct ChangesRequest<'a> {
     slot: &'a str,
     /// Only commits before this position are returned.
-    end: Option<Lsn>,
+    upto_lsn: Option<Lsn>,
     /// The result ends with the transaction that brings it to this many rows.
-    rows: Option<usize>,
+    max_rows: Option<usize>,
     options: Vec<(String, Option<String>)>,
 }
 
@@ -49,11 +49,11 @@ impl<'a> ChangesRequest<'a> {
         let (pairs, []) = words.as_chunks::<2>() else { return Err(refused("have even number of elements")) };
         Ok(ChangesRequest {
             slot,
-            end: match end {
+            upto_lsn: match end {
                 Value::Int8(end) if *end != 0 => Some(Lsn(end.cast_unsigned())),
                 _ => None,
             },
-            rows: match rows {
+            max_rows: match rows {
                 Value::Int4(rows) if *rows != 0 => Some(usize::try_from(*rows).unwrap_or(0)),
                 _ => None,
             },
@@ -67,7 +67,7 @@ impl<'a> ChangesRequest<'a> {
 struct ChangeRows {
     rows: Rows,
     /// The number of rows at the end that wait for the position of the change that they announce.
-    announcements: usize,
+    rows_awaiting_lsn: usize,
     /// The position up to which `rows` has all commits.
     end: Lsn,
     transactions: u64,
@@ -87,10 +87,10 @@ impl ChangeRows {
         self.bytes += data.len() as u64;
         self.rows.push(vec![Value::Null, Value::Oid(xid), Value::Bytea(data.to_vec())]);
         if lsn == Lsn::default() {
-            self.announcements += 1;
+            self.rows_awaiting_lsn += 1;
             return false;
         }
-        for row in self.rows.iter_mut().rev().take(1 + std::mem::take(&mut self.announcements)) {
+        for row in self.rows.iter_mut().rev().take(1 + std::mem::take(&mut self.rows_awaiting_lsn)) {
             row[0] = Value::Int8(lsn.0.cast_signed());
         }
         if ends_transaction {
@@ -106,7 +106,8 @@ impl SessionHost<'_> {
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         note_observation();
         let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
-        let mut slot = self.guard.block_on(Box::pin(session.transaction().slots().acquire_slot(request.slot)))??;
+        let mut slot =
+            self.guard.block_on(Box::pin(session.transaction().slot_access().acquire_slot(request.slot)))??;
         let options = OutputOptions::parse(&request.options)?;
         if !function.ends_with("_binary_changes") {
             let message = format!(
@@ -119,20 +120,20 @@ impl SessionHost<'_> {
         let present = Lsn::at(self.guard.block_on(closing)??);
         let start = slot.begin_read(Lsn::default(), &options)?;
         let mut decoder = self.guard.block_on(new_decoder(&session.view(), start, options))??;
-        decoder.stop_at(request.end.map_or(present, |end| end.min(present)));
+        decoder.stop_at(request.upto_lsn.map_or(present, |end| end.min(present)));
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {
             self.guard.check(0)?;
             let batch = self.guard.block_on(Box::pin(decoder.next()))?;
             // A slot that has become invalid explains a failed read better than the stores do.
-            slot.check()?;
+            slot.check_readable()?;
             for output in batch? {
-                if result.push(output) && request.rows.is_some_and(|rows| result.rows.len() >= rows) {
+                if result.push(output) && request.max_rows.is_some_and(|rows| result.rows.len() >= rows) {
                     break 'batches;
                 }
             }
         }
-        slot.count(result.transactions, result.bytes);
+        slot.count_decoded(result.transactions, result.bytes);
         if function.starts_with("pg_logical_slot_get_") {
             self.guard.block_on(Box::pin(slot.confirm(result.end)))??;
         }

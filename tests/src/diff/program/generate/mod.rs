@@ -229,7 +229,7 @@ impl Generator {
         tree
     }
 
-    /// Picks a random relation whose kind passes `filter`, preferring the `focus` table. `filter` must accept ordinary
+    /// Picks a random relation whose kind passes `filter`, preferring `focus_table`. `filter` must accept ordinary
     /// and partitioned tables, so that there is always a match.
     fn pick_relation_where(&self, filter: impl Fn(RelationKind) -> bool) -> Relation {
         let weight = |relation: &Relation| {

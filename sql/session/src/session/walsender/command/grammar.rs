@@ -38,16 +38,16 @@ pub(super) type CommandOption = (String, Option<String>);
 
 /// A command of logical replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Command {
+pub(super) enum ReplicationCommand {
     IdentifySystem,
-    CreateSlot(NewSlot),
+    CreateSlot(CreateSlotArgs),
     DropSlot { slot: String, wait: bool },
     Start { slot: String, start: Lsn, options: Vec<CommandOption> },
 }
 
 /// The arguments of CREATE_REPLICATION_SLOT.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NewSlot {
+pub(super) struct CreateSlotArgs {
     pub name: String,
     pub plugin: String,
     pub is_temporary: bool,
@@ -78,16 +78,16 @@ enum Token {
 /// Parses a replication command. Returns `None` if `text` does not begin like one, and so is SQL.
 ///
 /// Fails with 42601 for bad syntax, 22023 for a bad option value, and 0A000 for physical replication and `two_phase`.
-pub(super) fn parse(text: &str) -> SqlResult<Option<Command>> {
+pub(super) fn parse(text: &str) -> SqlResult<Option<ReplicationCommand>> {
     let mut parser = Parser { rest: text };
     let Ok(Token::Keyword(keyword)) = parser.token() else { return Ok(None) };
     let command = match keyword {
-        "IDENTIFY_SYSTEM" => Command::IdentifySystem,
-        "CREATE_REPLICATION_SLOT" => Command::CreateSlot(parser.new_slot()?),
+        "IDENTIFY_SYSTEM" => ReplicationCommand::IdentifySystem,
+        "CREATE_REPLICATION_SLOT" => ReplicationCommand::CreateSlot(parser.parse_create_slot()?),
         "DROP_REPLICATION_SLOT" => {
-            Command::DropSlot { slot: parser.name()?, wait: parser.accept(&Token::Keyword("WAIT")) }
+            ReplicationCommand::DropSlot { slot: parser.name()?, wait: parser.accept(&Token::Keyword("WAIT")) }
         }
-        "START_REPLICATION" => parser.start()?,
+        "START_REPLICATION" => parser.parse_start()?,
         "BASE_BACKUP" | "READ_REPLICATION_SLOT" | "TIMELINE_HISTORY" => {
             return Err(SqlError::unsupported(format!("{keyword}, which belongs to physical replication,")));
         }
@@ -110,7 +110,7 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     /// Parses `name [TEMPORARY] LOGICAL plugin [(option, …) | keyword …]`.
-    fn new_slot(&mut self) -> SqlResult<NewSlot> {
+    fn parse_create_slot(&mut self) -> SqlResult<CreateSlotArgs> {
         let (name, is_temporary) = (self.name()?, self.accept(&Token::Keyword("TEMPORARY")));
         if self.accept(&Token::Keyword("PHYSICAL")) {
             return Err(SqlError::unsupported("a physical replication slot"));
@@ -121,11 +121,11 @@ impl<'a> Parser<'a> {
             true => self.options(Self::slot_option)?,
             false => std::iter::from_fn(|| self.keyword_option()).take(MAX_OPTIONS).collect(),
         };
-        Ok(NewSlot { name, plugin, is_temporary, snapshot: snapshot_action(&options)? })
+        Ok(CreateSlotArgs { name, plugin, is_temporary, snapshot: snapshot_action(&options)? })
     }
 
     /// Parses `SLOT name LOGICAL position [(option, …)]`.
-    fn start(&mut self) -> SqlResult<Command> {
+    fn parse_start(&mut self) -> SqlResult<ReplicationCommand> {
         let slot = if self.accept(&Token::Keyword("SLOT")) { Some(self.name()?) } else { None };
         let slot = match (slot, self.token()?) {
             (Some(slot), Token::Keyword("LOGICAL")) => slot,
@@ -136,7 +136,7 @@ impl<'a> Parser<'a> {
         };
         let Token::Position(start) = self.token()? else { return Err(syntax_error()) };
         let options = if self.accept(&Token::Symbol('(')) { self.options(Self::plugin_option)? } else { Vec::new() };
-        Ok(Command::Start { slot, start, options })
+        Ok(ReplicationCommand::Start { slot, start, options })
     }
 
     /// Parses a list of options and its closing parenthesis.
@@ -206,20 +206,20 @@ impl<'a> Parser<'a> {
 
     fn token(&mut self) -> SqlResult<Token> {
         self.rest = self.rest.trim_ascii_start();
-        if let Some(position) = self.position()? {
+        if let Some(position) = self.parse_lsn()? {
             return Ok(Token::Position(position));
         }
         let begins_word = |letter: char| letter.is_ascii_alphabetic() || letter == '_' || !letter.is_ascii();
         Ok(match self.rest.chars().next() {
             None => Token::End,
-            Some('\'') => Token::Text(self.quoted('\'')?),
-            Some('"') => Token::Name(truncated(&self.quoted('"')?).to_owned()),
+            Some('\'') => Token::Text(self.parse_quoted('\'')?),
+            Some('"') => Token::Name(truncate_identifier(&self.parse_quoted('"')?).to_owned()),
             Some('0'..='9') => Token::Number(self.take_while(|letter| letter.is_ascii_digit()).to_owned()),
             Some(first) if begins_word(first) => {
                 let word = self.take_while(|letter| begins_word(letter) || letter.is_ascii_digit() || letter == '$');
                 match KEYWORDS.into_iter().find(|keyword| *keyword == word) {
                     Some(keyword) => Token::Keyword(keyword),
-                    None => Token::Name(truncated(word).to_ascii_lowercase()),
+                    None => Token::Name(truncate_identifier(word).to_ascii_lowercase()),
                 }
             }
             Some(symbol) => {
@@ -230,7 +230,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a position such as `16/B374D848`, if one comes next.
-    fn position(&mut self) -> SqlResult<Option<Lsn>> {
+    fn parse_lsn(&mut self) -> SqlResult<Option<Lsn>> {
         let mut ahead = *self;
         let high = ahead.take_while(|letter| letter.is_ascii_hexdigit());
         let Some(rest) = ahead.rest.strip_prefix('/') else { return Ok(None) };
@@ -247,7 +247,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a text between two of `quote`, in which that character is written twice.
-    fn quoted(&mut self, quote: char) -> SqlResult<String> {
+    fn parse_quoted(&mut self, quote: char) -> SqlResult<String> {
         let mut text = String::new();
         loop {
             let unterminated = || SqlError::syntax("unterminated quoted string");
@@ -269,7 +269,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn truncated(name: &str) -> &str {
+fn truncate_identifier(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }
 
@@ -306,7 +306,7 @@ mod tests {
 
     use super::*;
 
-    fn command(text: &str) -> Command {
+    fn command(text: &str) -> ReplicationCommand {
         parse(text).unwrap().expect("a replication command")
     }
 
@@ -315,7 +315,7 @@ mod tests {
         for text in ["", "SELECT 'a", "SHOW wal_level;", "identify_system", "IDENTIFY_SYSTEMS", "WAIT", "'", "1/"] {
             assert_eq!(parse(text).unwrap(), None, "{text}");
         }
-        assert_eq!(command("\n IDENTIFY_SYSTEM ; "), Command::IdentifySystem);
+        assert_eq!(command("\n IDENTIFY_SYSTEM ; "), ReplicationCommand::IdentifySystem);
     }
 
     #[test]
@@ -327,10 +327,17 @@ mod tests {
             ("feed LOGICAL pgoutput NOEXPORT_SNAPSHOT", false, SnapshotAction::Nothing),
             ("feed LOGICAL pgoutput USE_SNAPSHOT", false, SnapshotAction::Use),
         ] {
-            let slot = NewSlot { name: "feed".into(), plugin: "pgoutput".into(), is_temporary, snapshot };
-            assert_eq!(command(&format!("CREATE_REPLICATION_SLOT {rest}")), Command::CreateSlot(slot), "{rest}");
+            let slot = CreateSlotArgs { name: "feed".into(), plugin: "pgoutput".into(), is_temporary, snapshot };
+            assert_eq!(
+                command(&format!("CREATE_REPLICATION_SLOT {rest}")),
+                ReplicationCommand::CreateSlot(slot),
+                "{rest}"
+            );
         }
-        assert_eq!(command("DROP_REPLICATION_SLOT slot WAIT"), Command::DropSlot { slot: "slot".into(), wait: true });
+        assert_eq!(
+            command("DROP_REPLICATION_SLOT slot WAIT"),
+            ReplicationCommand::DropSlot { slot: "slot".into(), wait: true }
+        );
     }
 
     #[test]
@@ -338,7 +345,7 @@ mod tests {
         let text = r#"START_REPLICATION SLOT "ab" LOGICAL a/01E01518 ("Version" '1', Names '"it''s"', binary)"#;
         let options = [("Version", Some("1")), ("names", Some("\"it's\"")), ("binary", None)];
         let options = options.map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).to_vec();
-        assert_eq!(command(text), Command::Start { slot: "ab".into(), start: Lsn(0xA_01E0_1518), options });
+        assert_eq!(command(text), ReplicationCommand::Start { slot: "ab".into(), start: Lsn(0xA_01E0_1518), options });
     }
 
     #[test]

@@ -13,7 +13,7 @@ use futures::{FutureExt, future::BoxFuture};
 use gateway::thread;
 use table::write::Isolation;
 
-use self::grammar::{Command, NewSlot, SnapshotAction};
+use self::grammar::{CreateSlotArgs, ReplicationCommand, SnapshotAction};
 use super::{
     control_data::{self, TIMELINE},
     decoding::new_decoder,
@@ -56,24 +56,31 @@ impl Session {
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
             (self.deadline, self.transaction.message_us) = (None, None);
-            self.log().replication_command(text);
+            self.log().log_replication(text);
             let command = command?;
-            self.transaction.check()?;
+            self.transaction.check_not_failed()?;
             run_replication_command(&mut self.transaction(), command).await.map(Some)
         })
     }
 }
 
-async fn run_replication_command(access: &mut TransactionAccess<'_>, command: Command) -> SqlResult<CommandResponse> {
+async fn run_replication_command(
+    access: &mut TransactionAccess<'_>,
+    command: ReplicationCommand,
+) -> SqlResult<CommandResponse> {
     let guard = access.guard();
     let (tag, output) = match command {
-        Command::IdentifySystem => ("IDENTIFY_SYSTEM", guard.run(identify_system(&access.view()).boxed()).await?),
-        Command::CreateSlot(slot) => ("CREATE_REPLICATION_SLOT", create_replication_slot(access, slot).boxed().await?),
-        Command::DropSlot { slot, wait } => {
-            guard.run(access.slots().drop_slot(&slot, wait).boxed()).await?;
+        ReplicationCommand::IdentifySystem => {
+            ("IDENTIFY_SYSTEM", guard.run(identify_system(&access.view()).boxed()).await?)
+        }
+        ReplicationCommand::CreateSlot(slot) => {
+            ("CREATE_REPLICATION_SLOT", create_replication_slot(access, slot).boxed().await?)
+        }
+        ReplicationCommand::DropSlot { slot, wait } => {
+            guard.run(access.slot_access().drop_slot(&slot, wait).boxed()).await?;
             ("DROP_REPLICATION_SLOT", CommandOutput::Nothing)
         }
-        Command::Start { slot, start, options } => {
+        ReplicationCommand::Start { slot, start, options } => {
             ("START_REPLICATION", start_replication(access, &slot, start, &options).boxed().await?)
         }
     };
@@ -93,9 +100,9 @@ async fn identify_system(view: &SessionView<'_>) -> SqlResult<CommandOutput> {
     ))
 }
 
-async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: NewSlot) -> SqlResult<CommandOutput> {
-    check_snapshot_action(slot.snapshot, access.transaction.open())?;
-    let (position, ts) = access.slots().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
+async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: CreateSlotArgs) -> SqlResult<CommandOutput> {
+    check_snapshot_action(slot.snapshot, access.transaction.as_open_mut())?;
+    let (position, ts) = access.slot_access().create_slot(&slot.name, &slot.plugin, slot.is_temporary).await?;
     let snapshot_name = match slot.snapshot {
         SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(access.gateway, access.backend, ts)),
         SnapshotAction::Use => {
@@ -127,7 +134,7 @@ async fn start_replication(
         let message = "START_REPLICATION cannot run inside a transaction block";
         return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
     }
-    let slot = access.slots().acquire_slot(slot).await?;
+    let slot = access.slot_access().acquire_slot(slot).await?;
     let options = OutputOptions::parse(options)?;
     let decoder = new_decoder(&access.view(), slot.begin_read(start, &options)?, options).await?;
     let end_position = Lsn::at(slots::closed_timestamp(access.gateway).await?);

@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use self::protocol::StreamState;
 use super::slots::SlotGuard;
-use crate::session::{SessionView, settings::values::timeout};
+use crate::session::{SessionView, settings::values::parse_timeout};
 
 pub use self::protocol::StreamMessage;
 
@@ -42,7 +42,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 const BATCHES_AHEAD: usize = 2;
 
 /// The result of one call of the decoder.
-struct Batch {
+struct DecodedBatch {
     outputs: Vec<Output>,
     is_caught_up: bool,
 }
@@ -50,15 +50,15 @@ struct Batch {
 /// The server's side of a running START_REPLICATION. It holds the slot until it is finished or dropped.
 pub struct WalSender {
     state: StreamState,
-    /// Locked while `confirming` runs.
+    /// Locked while `confirm_task` runs.
     slot: Arc<Mutex<SlotGuard>>,
     /// The running write of the slot's confirmed position.
-    confirming: Fuse<BoxFuture<'static, SqlResult<()>>>,
+    confirm_task: Fuse<BoxFuture<'static, SqlResult<()>>>,
     /// Runs the decoder, which fills `batches`. Dropping it ends the decoder's thread.
-    decoding: Fuse<BoxFuture<'static, ()>>,
-    batches: mpsc::Receiver<SqlResult<Batch>>,
+    decoder_task: Fuse<BoxFuture<'static, ()>>,
+    batches: mpsc::Receiver<SqlResult<DecodedBatch>>,
     /// The numbers of transactions and bytes that have been sent, and are not yet part of the slot's statistics.
-    uncounted: (u64, u64),
+    pending_stats: (u64, u64),
     tick: BoxFuture<'static, ()>,
     clock: Arc<dyn Clock>,
     cancel: CancelToken,
@@ -69,21 +69,21 @@ impl WalSender {
     /// Creates the sender of what `decoder` reads from `slot`. `end_position` is the present position of the database.
     pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
         let clock = Arc::clone(&view.gateway.config().clock);
-        let limit = view.settings.show("wal_sender_timeout").ok().and_then(timeout);
+        let limit = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
         let ((queue, batches), decoder_clock) = (mpsc::channel(BATCHES_AHEAD), Arc::clone(&clock));
         let decoding = thread::drive(async move {
-            if let Err(error) = decode(decoder, &queue, &*decoder_clock).await {
+            if let Err(error) = run_decoder(decoder, &queue, &*decoder_clock).await {
                 // Sending fails only if the stream has ended.
                 drop(queue.send(Err(error)).await);
             }
         });
         WalSender {
-            state: StreamState::new(slot.confirmed(), end_position, limit, clock.now()),
+            state: StreamState::new(slot.confirmed_lsn(), end_position, limit, clock.now()),
             slot: Arc::new(Mutex::new(slot)),
-            confirming: Fuse::terminated(),
-            decoding: decoding.boxed().fuse(),
+            confirm_task: Fuse::terminated(),
+            decoder_task: decoding.boxed().fuse(),
             batches,
-            uncounted: (0, 0),
+            pending_stats: (0, 0),
             tick: clock.sleep(TICK),
             clock,
             cancel: view.backend.cancel.clone(),
@@ -108,8 +108,8 @@ impl WalSender {
             tokio::select! {
                 biased;
                 error = self.cancel.cancelled() => return Err(error),
-                confirmed = &mut self.confirming => confirmed?,
-                () = &mut self.decoding => {}
+                confirmed = &mut self.confirm_task => confirmed?,
+                () = &mut self.decoder_task => {}
                 Some(batch) = self.batches.recv(), if has_room => return Ok(self.messages_of(batch?)),
                 () = &mut self.tick => self.tick = self.clock.sleep(TICK),
             }
@@ -132,25 +132,32 @@ impl WalSender {
     /// node that is cut off, it fails at once, because the write would keep the client waiting.
     pub async fn finish(self) -> SqlResult<()> {
         self.gateway.check_connected()?;
-        let WalSender { state, slot, confirming, decoding, uncounted: (transactions, bytes), .. } = self;
+        let WalSender {
+            state,
+            slot,
+            confirm_task: confirming,
+            decoder_task: decoding,
+            pending_stats: (transactions, bytes),
+            ..
+        } = self;
         drop(decoding);
         if !confirming.is_terminated() {
             confirming.await?;
         }
         let mut slot = slot.lock().await;
-        slot.count(transactions, bytes);
-        if state.progress.flushed > slot.confirmed() {
+        slot.count_decoded(transactions, bytes);
+        if state.progress.flushed > slot.confirmed_lsn() {
             slot.confirm(state.progress.flushed).await?;
         }
         Ok(())
     }
 
-    fn messages_of(&mut self, batch: Batch) -> Vec<StreamMessage> {
+    fn messages_of(&mut self, batch: DecodedBatch) -> Vec<StreamMessage> {
         self.state.progress.is_streaming |= batch.is_caught_up;
         for output in &batch.outputs {
             if let Output::Message { data, ends_transaction, .. } = output {
-                self.uncounted.0 += u64::from(*ends_transaction);
-                self.uncounted.1 += data.len() as u64;
+                self.pending_stats.0 += u64::from(*ends_transaction);
+                self.pending_stats.1 += data.len() as u64;
             }
         }
         batch.outputs.into_iter().filter_map(|output| self.state.send(output)).collect()
@@ -160,20 +167,24 @@ impl WalSender {
     /// such a write. Fails if the slot has become invalid.
     fn update_slot(&mut self) -> SqlResult<()> {
         let Ok(mut slot) = Arc::clone(&self.slot).try_lock_owned() else { return Ok(()) };
-        slot.check()?;
+        slot.check_readable()?;
         slot.report(self.state.progress);
-        if let (transactions, bytes @ 1..) = std::mem::take(&mut self.uncounted) {
-            slot.count(transactions, bytes);
+        if let (transactions, bytes @ 1..) = std::mem::take(&mut self.pending_stats) {
+            slot.count_decoded(transactions, bytes);
         }
         if let Some(flushed) = self.state.confirmation(self.clock.now()) {
-            self.confirming = async move { slot.confirm(flushed).await }.boxed().fuse();
+            self.confirm_task = async move { slot.confirm(flushed).await }.boxed().fuse();
         }
         Ok(())
     }
 }
 
 /// Puts the batches of `decoder` into `queue`, until its receiver is dropped.
-async fn decode(mut decoder: Decoder, queue: &mpsc::Sender<SqlResult<Batch>>, clock: &dyn Clock) -> SqlResult<()> {
+async fn run_decoder(
+    mut decoder: Decoder,
+    queue: &mpsc::Sender<SqlResult<DecodedBatch>>,
+    clock: &dyn Clock,
+) -> SqlResult<()> {
     // The decoder computes, sorts and reads files, which must not delay the node's other tasks.
     thread::enter().await?;
     let (mut interval, mut last_poll, mut has_changes) = (POLL_INTERVAL_MIN, clock.now(), false);
@@ -181,7 +192,7 @@ async fn decode(mut decoder: Decoder, queue: &mpsc::Sender<SqlResult<Batch>>, cl
         let outputs = decoder.next().await?;
         let is_caught_up = decoder.is_caught_up();
         has_changes |= outputs.iter().any(|output| matches!(output, Output::Message { .. }));
-        if !outputs.is_empty() && queue.send(Ok(Batch { outputs, is_caught_up })).await.is_err() {
+        if !outputs.is_empty() && queue.send(Ok(DecodedBatch { outputs, is_caught_up })).await.is_err() {
             return Ok(());
         }
         if is_caught_up {

@@ -73,7 +73,7 @@ pub(super) struct StreamState {
     /// The highest position that the client can know: from before the stream, or from one of its messages.
     highest_known: Lsn,
     /// The slot's confirmed position, and when the stream last began to write it.
-    confirmed: (Lsn, Option<Instant>),
+    last_confirm: (Lsn, Option<Instant>),
     /// The position and time of the last keepalive.
     last_keepalive: (Lsn, Instant),
     last_reply: Instant,
@@ -90,7 +90,7 @@ impl StreamState {
             timeout,
             progress: SenderProgress { sent: confirmed, ..SenderProgress::default() },
             highest_known: end_position,
-            confirmed: (confirmed, None),
+            last_confirm: (confirmed, None),
             last_keepalive: (confirmed, now),
             last_reply: now,
             is_reply_requested: false,
@@ -164,12 +164,12 @@ impl StreamState {
 
     /// Returns the position to write to the slot if a write is due, and records it as written.
     pub fn confirmation(&mut self, now: Instant) -> Option<Lsn> {
-        let ((confirmed, confirmed_at), flushed) = (self.confirmed, self.progress.flushed);
+        let ((confirmed, confirmed_at), flushed) = (self.last_confirm, self.progress.flushed);
         let pause = if confirmed < self.progress.last_transaction_end { CONFIRM_PAUSE } else { IDLE_CONFIRM_PAUSE };
         if flushed <= confirmed || confirmed_at.is_some_and(|at| now.since(at) < pause) {
             return None;
         }
-        self.confirmed = (flushed, Some(now));
+        self.last_confirm = (flushed, Some(now));
         Some(flushed)
     }
 }

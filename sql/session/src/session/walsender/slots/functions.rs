@@ -16,14 +16,14 @@ use replication::{
 };
 use system::cluster;
 
-use super::{SlotAccess, unusable};
+use super::{SlotAccess, slot_state_error};
 
 fn lsn_value(position: Lsn) -> Value {
     Value::Int8(position.0.cast_signed())
 }
 
 /// Returns whether [`SlotAccess::slot_function`] implements the function `name`.
-pub(crate) fn is_function(name: &str) -> bool {
+pub(crate) fn is_slot_function(name: &str) -> bool {
     matches!(name, "pg_drop_replication_slot" | "pg_stat_reset_replication_slot") || name.starts_with("pg_current_wal_")
 }
 
@@ -113,7 +113,7 @@ impl SlotAccess {
         let all = slots::statuses(self.gateway.client(), &self.catalog.current()).await?;
         let status = all.into_iter().find(|slot| slot.name == source).ok_or_else(|| slots::missing(source))?;
         if status.is_lost {
-            return Err(unusable(format!("cannot copy invalidated replication slot \"{source}\"")));
+            return Err(slot_state_error(format!("cannot copy invalidated replication slot \"{source}\"")));
         }
         let start = status.record.start();
         self.check_new_slot(name, plugin)?;
@@ -128,11 +128,12 @@ impl SlotAccess {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
         let mut guard = self.acquire_slot(name).await?;
-        let (target, minimum) = (target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?)), guard.confirmed());
+        let (target, minimum) =
+            (target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?)), guard.confirmed_lsn());
         if target < minimum {
-            return Err(unusable(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
+            return Err(slot_state_error(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
         }
         guard.confirm(target).await?;
-        Ok(guard.confirmed())
+        Ok(guard.confirmed_lsn())
     }
 }

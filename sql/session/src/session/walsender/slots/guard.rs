@@ -26,7 +26,7 @@ use replication::{
     },
 };
 
-use super::{SlotAccess, check_valid, in_use};
+use super::{SlotAccess, check_valid, slot_in_use_error};
 
 /// How often a reader checks that its slot is still valid and its own.
 const VERIFY_PAUSE: Duration = Duration::from_secs(2);
@@ -50,28 +50,28 @@ pub(crate) struct SenderProgress {
 
 /// An acquired slot. Dropping the guard frees the slot at once.
 pub(crate) struct SlotGuard {
-    acquisition: Arc<Acquisition>,
+    acquired_slot: Arc<AcquiredSlot>,
     _claim: SlotClaim,
 }
 
 /// The state that a guard shares with its background task.
-struct Acquisition {
+struct AcquiredSlot {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
     backend: Arc<Backend>,
     /// The slot's record when it was acquired.
     slot: Slot,
-    state: Mutex<AcquisitionState>,
+    state: Mutex<AcquiredSlotState>,
 }
 
-struct AcquisitionState {
-    confirmed: Lsn,
+struct AcquiredSlotState {
+    confirmed_lsn: Lsn,
     /// When the record was last seen to be valid and held by this acquisition.
-    verified: Instant,
+    verified_at: Instant,
     /// Why the slot can no longer be read.
     failure: Option<SqlError>,
     /// The transactions and bytes that the record does not count yet.
-    counts: (u64, u64),
+    pending_stats: (u64, u64),
     /// What the reader has asked for.
     selection: Option<ChangeSelection>,
 }
@@ -80,42 +80,42 @@ impl SlotGuard {
     pub(super) fn new(access: &SlotAccess, slot: Slot, claim: SlotClaim) -> SlotGuard {
         let (config, catalog) = (access.gateway.config().clone(), Arc::clone(&access.catalog));
         let (backend, verified) = (Arc::clone(&access.backend), config.clock.now());
-        let state = Mutex::new(AcquisitionState {
-            confirmed: slot.start(),
-            verified,
+        let state = Mutex::new(AcquiredSlotState {
+            confirmed_lsn: slot.start(),
+            verified_at: verified,
             failure: None,
-            counts: (0, 0),
+            pending_stats: (0, 0),
             selection: None,
         });
-        let acquisition = Arc::new(Acquisition { config, catalog, backend, slot, state });
+        let acquisition = Arc::new(AcquiredSlot { config, catalog, backend, slot, state });
         let GatewayConfig { spawn, clock, .. } = &acquisition.config;
-        spawn.spawn(keep_verifying(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
-        SlotGuard { acquisition, _claim: claim }
+        spawn.spawn(verify_loop(Arc::downgrade(&acquisition), Arc::clone(clock)).boxed());
+        SlotGuard { acquired_slot: acquisition, _claim: claim }
     }
 
     /// Returns the position from which the slot is to be read.
-    pub(crate) fn confirmed(&self) -> Lsn {
-        self.acquisition.state.lock().confirmed
+    pub(crate) fn confirmed_lsn(&self) -> Lsn {
+        self.acquired_slot.state.lock().confirmed_lsn
     }
 
     /// Begins to read with `options`, and returns the position to start at: `start`, unless the slot is past it. Fails
     /// with 55000 if the slot has skipped changes that these options may select.
     pub(crate) fn begin_read(&self, start: Lsn, options: &OutputOptions) -> SqlResult<Lsn> {
         let selection = ChangeSelection::from(options);
-        self.acquisition.slot.check_selection(start, &selection)?;
-        self.acquisition.state.lock().selection = Some(selection);
-        Ok(start.max(self.confirmed()))
+        self.acquired_slot.slot.check_selection(start, &selection)?;
+        self.acquired_slot.state.lock().selection = Some(selection);
+        Ok(start.max(self.confirmed_lsn()))
     }
 
     /// Moves the slot durably to `flushed`, but neither backwards nor beyond the present. Each move is a commit, so the
-    /// caller limits their rate. Fails like [`SlotGuard::check`].
+    /// caller limits their rate. Fails like [`SlotGuard::check_readable`].
     pub(crate) async fn confirm(&mut self, flushed: Lsn) -> SqlResult<()> {
-        self.acquisition.store(flushed).await
+        self.acquired_slot.verify_and_store(flushed).await
     }
 
     /// Shows the progress of the slot's stream to other sessions.
     pub(crate) fn report(&self, progress: SenderProgress) {
-        self.acquisition.backend.set_sender(SenderStatus {
+        self.acquired_slot.backend.set_sender(SenderStatus {
             sent: progress.sent.0,
             written: progress.written.0,
             flushed: progress.flushed.0,
@@ -127,18 +127,18 @@ impl SlotGuard {
     }
 
     /// Counts decoded transactions and their bytes for `pg_stat_replication_slots`.
-    pub(crate) fn count(&self, transactions: u64, bytes: u64) {
-        let counts = &mut self.acquisition.state.lock().counts;
+    pub(crate) fn count_decoded(&self, transactions: u64, bytes: u64) {
+        let counts = &mut self.acquired_slot.state.lock().pending_stats;
         *counts = (counts.0 + transactions, counts.1 + bytes);
     }
 
     /// Fails if what was just read from the slot must not be sent: with 55000 if the slot is invalid, with 55006 or 42704
     /// if it was taken over, and with 57P03 if its record has been out of reach for too long.
-    pub(crate) fn check(&self) -> SqlResult<()> {
-        let state = self.acquisition.state.lock();
+    pub(crate) fn check_readable(&self) -> SqlResult<()> {
+        let state = self.acquired_slot.state.lock();
         match &state.failure {
             Some(failure) => Err(failure.clone()),
-            None if self.acquisition.config.clock.now().since(state.verified) > UNVERIFIED_MAX => {
+            None if self.acquired_slot.config.clock.now().since(state.verified_at) > UNVERIFIED_MAX => {
                 Err(SqlError::unavailable("the state of the replication slot cannot be read"))
             }
             None => Ok(()),
@@ -148,8 +148,8 @@ impl SlotGuard {
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
-        let Acquisition { config, slot, state, .. } = &*self.acquisition;
-        let (transactions, bytes) = std::mem::take(&mut state.lock().counts);
+        let AcquiredSlot { config, slot, state, .. } = &*self.acquired_slot;
+        let (transactions, bytes) = std::mem::take(&mut state.lock().pending_stats);
         if transactions == 0 && bytes == 0 {
             return;
         }
@@ -164,24 +164,24 @@ impl Drop for SlotGuard {
     }
 }
 
-async fn keep_verifying(acquisition: Weak<Acquisition>, clock: Arc<dyn kv::Clock>) {
+async fn verify_loop(acquisition: Weak<AcquiredSlot>, clock: Arc<dyn kv::Clock>) {
     loop {
         clock.sleep(VERIFY_PAUSE).await;
         let Some(acquisition) = acquisition.upgrade() else { return };
-        if let Err(error) = acquisition.store(Lsn(0)).await {
+        if let Err(error) = acquisition.verify_and_store(Lsn(0)).await {
             tracing::debug!(slot = acquisition.slot.name, %error, "a replication slot was not verified");
         }
     }
 }
 
-impl Acquisition {
+impl AcquiredSlot {
     /// Verifies the slot's record, and writes the position `flushed` and the counts to it.
-    async fn store(&self, flushed: Lsn) -> SqlResult<()> {
+    async fn verify_and_store(&self, flushed: Lsn) -> SqlResult<()> {
         let (name, holder, asked) = (self.slot.name.as_str(), self.slot.holder, self.config.clock.now());
         let catalog = self.catalog.current();
         let limits = slots::limits(&self.config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
-        let (transactions, bytes) = std::mem::take(&mut self.state.lock().counts);
+        let (transactions, bytes) = std::mem::take(&mut self.state.lock().pending_stats);
         let selection = self.state.lock().selection.clone();
         let change = move |slot: &mut Slot, now: Timestamp| {
             if slot.holder != holder || slot.invalidated_ms != 0 {
@@ -200,12 +200,15 @@ impl Acquisition {
         };
         let start = match slots::update(&self.config.client, name, change).await? {
             None => Err(slots::missing(name)),
-            Some(slot) if slot.holder != holder => Err(in_use(name, slot.holder)),
+            Some(slot) if slot.holder != holder => Err(slot_in_use_error(name, slot.holder)),
             Some(slot) => check_valid(&slot).map(|()| slot.start()),
         };
         let mut state = self.state.lock();
         match &start {
-            Ok(start) => (state.confirmed, state.verified) = (state.confirmed.max(*start), state.verified.max(asked)),
+            Ok(start) => {
+                (state.confirmed_lsn, state.verified_at) =
+                    (state.confirmed_lsn.max(*start), state.verified_at.max(asked))
+            }
             Err(error) => state.failure = Some(error.clone()),
         }
         start.map(drop)

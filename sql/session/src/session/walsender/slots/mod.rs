@@ -30,7 +30,7 @@ use replication::{
 use crate::session::TransactionAccess;
 
 pub(crate) use self::guard::{SenderProgress, SlotGuard};
-pub(crate) use functions::is_function;
+pub(crate) use functions::is_slot_function;
 
 /// How long to wait for a session to free a slot. A client may reconnect before its old session has ended.
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
@@ -40,11 +40,11 @@ const FAILOVER_WAIT: Duration = Duration::from_secs(8);
 /// The pause between two looks at a slot that another session has.
 const PAUSE: Duration = Duration::from_millis(100);
 
-fn unusable(message: String) -> SqlError {
+fn slot_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn in_use(name: &str, holder: Option<Holder>) -> SqlError {
+fn slot_in_use_error(name: &str, holder: Option<Holder>) -> SqlError {
     let pid = holder.unwrap_or_default().pid;
     SqlError::new(SqlState::OBJECT_IN_USE, format!("replication slot \"{name}\" is active for PID {pid}"))
 }
@@ -58,7 +58,7 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
         true => "an unsafe recovery has begun a new timeline".to_owned(),
         false => format!("it lagged by more than {}", slots::KEEP_TIME),
     };
-    Err(unusable(format!("cannot read from logical replication slot \"{}\"", slot.name))
+    Err(slot_state_error(format!("cannot read from logical replication slot \"{}\"", slot.name))
         .with_detail(format!("This slot has been invalidated because {cause}."))
         .with_hint("Drop the slot, create it again, and copy the tables anew."))
 }
@@ -78,8 +78,8 @@ pub(crate) struct SlotAccess {
 }
 
 impl TransactionAccess<'_> {
-    pub(crate) fn slots(&mut self) -> SlotAccess {
-        let open = self.transaction.open();
+    pub(crate) fn slot_access(&mut self) -> SlotAccess {
+        let open = self.transaction.as_open_mut();
         SlotAccess {
             has_schema_changes: open.as_ref().is_some_and(|open| open.pending.is_some()),
             txn: open.and_then(|open| open.txn.clone()),
@@ -113,7 +113,7 @@ impl SlotAccess {
     /// Drops a slot of any database. Fails with 42704 if it does not exist, and with 55006 if another session has it,
     /// unless `wait` is set.
     pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> SqlResult<()> {
-        let (slot, _claim) = self.take_slot(name, wait).await?;
+        let (slot, _claim) = self.become_holder(name, wait).await?;
         if !slots::remove(self.gateway.client(), &slot).await? {
             return Err(SqlError::serialization("Another session has taken the replication slot over."));
         }
@@ -124,9 +124,9 @@ impl SlotAccess {
     /// Takes a slot for reading. Fails with 42704 if it does not exist, 55006 if another session on any node has it, and
     /// 55000 if it is invalid or belongs to another database.
     pub(crate) async fn acquire_slot(&self, name: &str) -> SqlResult<SlotGuard> {
-        let (slot, claim) = self.take_slot(name, false).await?;
+        let (slot, claim) = self.become_holder(name, false).await?;
         if slot.database != self.backend.database.id {
-            return Err(unusable(format!("replication slot \"{name}\" was not created in this database")));
+            return Err(slot_state_error(format!("replication slot \"{name}\" was not created in this database")));
         }
         check_valid(&slot)?;
         Ok(SlotGuard::new(self, slot, claim))
@@ -197,7 +197,7 @@ impl SlotAccess {
     }
 
     /// Makes this session the holder of a slot, whether that is valid or not. With `wait`, waits until it is free.
-    async fn take_slot(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
+    async fn become_holder(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
         let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
@@ -219,7 +219,7 @@ impl SlotAccess {
             };
             match patience {
                 Some(patience) if !wait && clock.now().since(began) >= patience => {
-                    return Err(in_use(name, record.holder));
+                    return Err(slot_in_use_error(name, record.holder));
                 }
                 Some(_) => {}
                 None if record.is_temporary && !self.backend.has_temporary_slot(name) => {
