@@ -53,6 +53,21 @@ impl<K: Hash + Eq, V> AgingCache<K, V> {
         shrink_to_fit(&mut self.entries);
         evicted
     }
+
+    /// Removes and returns the entries for which `is_obsolete` holds. The others keep their order and age.
+    pub fn evict_where(&mut self, is_obsolete: impl Fn(&K, &V) -> bool) -> Vec<(K, V)> {
+        let mut evicted = Vec::new();
+        if self.entries.iter().any(|(key, (_, value))| is_obsolete(key, value)) {
+            for _ in 0..self.entries.len() {
+                let Some((key, entry)) = self.entries.pop_lru() else { break };
+                match is_obsolete(&key, &entry.1) {
+                    true => evicted.push((key, entry.1)),
+                    false => drop(self.entries.push(key, entry)),
+                }
+            }
+        }
+        evicted
+    }
 }
 
 /// Frees the spare capacity of a cache's hash table.
@@ -74,5 +89,14 @@ mod tests {
         assert!(cache.get(&2).is_some());
         assert_eq!(cache.evict_unused(), [(3, ())]);
         assert_eq!(cache.evict_unused(), [(2, ())]);
+    }
+
+    #[test]
+    fn obsolete_entries_go_and_the_others_keep_their_order() {
+        let mut cache = AgingCache::new(10);
+        (1..=5).for_each(|key| assert_eq!(cache.push(key, ()), None));
+        cache.get(&1);
+        assert_eq!(cache.evict_where(|key, ()| key % 2 == 0), [(2, ()), (4, ())]);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| cache.pop_lru())), [(3, ()), (5, ()), (1, ())]);
     }
 }

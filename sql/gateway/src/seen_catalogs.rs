@@ -38,6 +38,11 @@ impl SeenCatalogs {
         seen
     }
 
+    /// Evicts the snapshots of the databases for whose id `is_dropped` holds.
+    pub fn evict_databases(&self, is_dropped: &dyn Fn(u32) -> bool) {
+        let _evicted = self.0.lock().evict_where(|searched, _| is_dropped(searched.database));
+    }
+
     /// Evicts the snapshots that no session has asked for since the previous call.
     pub fn evict_unused(&self) {
         // The variable frees the snapshots after the mutex is released.

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Once, Weak};
 
-use catalog::{Table, TableDescriptor, aging_cache::AgingCache};
+use catalog::{CatalogSnapshot, Table, TableDescriptor, aging_cache::AgingCache};
 use parking_lot::Mutex;
 
 /// Maximum number of tables in one cache.
@@ -15,6 +15,7 @@ static CACHES: Mutex<Vec<&'static dyn Evict>> = Mutex::new(Vec::new());
 /// A [`DescriptorCache`] of any type of value.
 trait Evict: Sync {
     fn evict_unused(&self);
+    fn evict_dropped(&self, catalog: &CatalogSnapshot);
 }
 
 /// Evicts from all caches the values that were not used since the previous call.
@@ -22,10 +23,15 @@ pub fn evict_unused() {
     CACHES.lock().iter().for_each(|cache| cache.evict_unused());
 }
 
+/// Evicts from all caches the values of tables that are not in `catalog`, the newest catalog of all databases.
+pub fn evict_dropped(catalog: &CatalogSnapshot) {
+    CACHES.lock().iter().for_each(|cache| cache.evict_dropped(catalog));
+}
+
 struct Entry<T> {
     /// A weak reference to the table descriptor. It keeps the descriptor's address, which is the cache key, from being
     /// reused.
-    _descriptor: Weak<TableDescriptor>,
+    descriptor: Weak<TableDescriptor>,
     /// The version counter of the user-defined types ([`pg::types::generation`]) from just before `value` was compiled.
     /// The entry is stale once that counter has changed.
     generation: u64,
@@ -49,6 +55,12 @@ impl<T: Send + Sync> Evict for DescriptorCache<T> {
         // The variable frees the values after the mutex is released.
         let _evicted = self.entries.lock().evict_unused();
     }
+
+    fn evict_dropped(&self, catalog: &CatalogSnapshot) {
+        let is_dropped =
+            |entry: &Entry<T>| entry.descriptor.upgrade().is_none_or(|table| catalog.by_id(table.id).is_none());
+        let _evicted = self.entries.lock().evict_where(|_, entry| is_dropped(entry));
+    }
 }
 
 impl<T: Send + Sync> DescriptorCache<T> {
@@ -62,7 +74,7 @@ impl<T: Send + Sync> DescriptorCache<T> {
         self.registration.call_once(|| CACHES.lock().push(self));
         self.entries
             .lock()
-            .push(address, Entry { _descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
+            .push(address, Entry { descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
         value
     }
 }

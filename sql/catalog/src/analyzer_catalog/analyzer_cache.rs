@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use pg::AnalyzerCatalog;
 
-use crate::{Object, Sequence, Table, aging_cache::AgingCache, error::SqlResult};
+use crate::{CatalogSnapshot, Object, Sequence, Table, aging_cache::AgingCache, error::SqlResult};
 
 /// The maximum number of analyser catalogs in the main cache. One takes about 100 KiB.
 const MAX_KEPT: usize = 1024;
@@ -85,6 +85,21 @@ pub(crate) fn get_or_build(
     // Keep the evicted entry in a variable, so that it is freed after the cache's mutex is released.
     let _displaced = cache.lock().push(sources, Arc::clone(&cached));
     Ok(cached)
+}
+
+/// Evicts the analyser catalogs that no plan holds, and that describe something which is not in `catalog`, the newest
+/// catalog of all databases.
+pub fn evict_dropped(catalog: &CatalogSnapshot) {
+    let is_obsolete = |key: &CacheKey, entry: &Arc<CachedAnalyzerCatalog>| {
+        Arc::strong_count(&entry.names) == 1
+            && (key.tables.iter().any(|(table, _)| catalog.by_id(table.id).is_none())
+                || key.objects.iter().any(|object| catalog.object(object.id).is_none())
+                || key.sequences.iter().any(|sequence| catalog.sequence(sequence.id).is_none()))
+    };
+    for cache in [&KEPT, &WIDE] {
+        // The variable frees the entries after the mutex is released.
+        let _evicted = cache.lock().evict_where(is_obsolete);
+    }
 }
 
 /// Evicts the analyser catalogs that nobody has asked for since the previous call. One that a plan holds stays, because

@@ -114,8 +114,10 @@ impl CacheEntry {
     }
 }
 
+type Entries = AgingCache<CacheKey, Arc<CacheEntry>>;
+
 /// An LRU cache of planned statements, and the estimated total bytes of its entries.
-pub(super) struct StatementCache(Mutex<(AgingCache<CacheKey, Arc<CacheEntry>>, usize)>);
+pub(super) struct StatementCache(Mutex<(Entries, usize)>);
 
 impl Default for StatementCache {
     fn default() -> Self {
@@ -126,6 +128,14 @@ impl Default for StatementCache {
 impl StatementCache {
     fn get(&self, key: &CacheKey) -> Option<Arc<CacheEntry>> {
         self.0.lock().0.get(key).cloned()
+    }
+
+    fn evict(&self, remove: impl FnOnce(&mut Entries) -> Vec<(CacheKey, Arc<CacheEntry>)>) {
+        let mut cache = self.0.lock();
+        let evicted = remove(&mut cache.0);
+        cache.1 -= evicted.iter().map(|(key, entry)| entry.bytes(key)).sum::<usize>();
+        // Release the mutex before the plans are freed.
+        drop(cache);
     }
 
     fn put(&self, key: CacheKey, entry: CacheEntry) {
@@ -152,11 +162,12 @@ impl StatementPlanner {
 
     /// Evicts the statements that were not looked up since the previous call.
     pub fn evict_unused(&self) {
-        let mut cache = self.cache.0.lock();
-        let evicted = cache.0.evict_unused();
-        cache.1 -= evicted.iter().map(|(key, entry)| entry.bytes(key)).sum::<usize>();
-        // Release the mutex before the plans are freed.
-        drop(cache);
+        self.cache.evict(AgingCache::evict_unused);
+    }
+
+    /// Evicts the statements of the databases for whose id `is_dropped` holds.
+    pub fn evict_databases(&self, is_dropped: &dyn Fn(u32) -> bool) {
+        self.cache.evict(|entries| entries.evict_where(|key, _| is_dropped(key.path_and_role.database)));
     }
 
     /// Looks up a cached statement by its exact text.

@@ -1,17 +1,23 @@
 //! Frees what a gateway's caches hold of dropped databases, tables and functions.
 //!
-//! No cache tracks what its entries depend on. Instead, for a while after each catalog change, all of them evict the
+//! Entries that name a dropped database or table go within a fraction of a second. Otherwise a busy schema would pile up
+//! hundreds of MiB of small allocations, whose pages the allocator cannot give back while one survivor lies in each.
+//!
+//! Not every cache knows what its entries depend on. So for a while after each catalog change, all of them also evict the
 //! entries that nobody uses. An entry that was still valid is built again at its next use.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use crate::session::node::SqlNode;
 
-/// The time between two evictions. An entry that is used at least this often is never evicted.
-const PERIOD: Duration = Duration::from_secs(10);
+/// How often the task looks for a catalog change, and evicts what it has dropped.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of polls between two evictions of unused entries. An entry that is used every 10 s is never evicted.
+const POLLS_PER_EVICTION: u32 = 40;
 /// The number of evictions after the last catalog change. The first ends the period of the change, and the second
 /// evicts plans. The others evict the analyser catalogs that those plans, or closing sessions, have held.
 const EVICTIONS_PER_CHANGE: u32 = 4;
@@ -25,21 +31,39 @@ impl SqlNode {
     /// Returns the task that evicts unused cache entries after catalog changes. It ends when the node is dropped.
     pub fn evict_after_changes(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
         let (node, clock): (Weak<Self>, _) = (Arc::downgrade(self), Arc::clone(&self.gateway.config().clock));
-        let (mut version, mut evictions) = (self.gateway.known_catalog().version, EVICTIONS_PER_CHANGE);
+        let mut version = self.gateway.known_catalog().version;
+        // The number of polls for which evictions go on.
+        let mut polls_left = 0;
         async move {
-            loop {
-                clock.sleep(PERIOD).await;
+            for poll in (0..POLLS_PER_EVICTION).cycle() {
+                clock.sleep(POLL_INTERVAL).await;
                 let Some(node) = node.upgrade() else { return };
                 let newest = node.gateway.known_catalog().version;
                 if std::mem::replace(&mut version, newest) != newest {
-                    evictions = 0;
+                    polls_left = EVICTIONS_PER_CHANGE * POLLS_PER_EVICTION;
+                    node.evict_dropped();
                 }
-                if evictions < EVICTIONS_PER_CHANGE {
-                    evictions += 1;
-                    node.evict_unused();
+                if polls_left > 0 {
+                    polls_left -= 1;
+                    if poll == 0 {
+                        node.evict_unused();
+                    }
                 }
             }
         }
+    }
+
+    /// Evicts the cache entries of dropped databases and tables. Entries that hold others go first.
+    fn evict_dropped(&self) {
+        let catalog = self.gateway.known_catalog();
+        let databases = BTreeSet::from_iter(catalog.databases().map(|database| database.id));
+        let is_dropped = |database| !databases.contains(&database);
+        self.planner.evict_databases(&is_dropped);
+        self.gateway.seen_catalogs().evict_databases(&is_dropped);
+        table::descriptor_cache::evict_dropped(&catalog);
+        system::cache::evict_unused();
+        catalog::analyzer_catalog::analyzer_cache::evict_dropped(&catalog);
+        catalog::user_types::evict_dropped();
     }
 
     /// Evicts the cache entries that were not used since the previous call. Entries that hold others go first.
