@@ -47,6 +47,8 @@ const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
 /// The interval at which [`watch`] checks the memory use of the process.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
+/// After this many checks, [`watch`] evicts the rows of system tables that nobody has read meanwhile.
+const CHECKS_PER_EVICTION: u32 = 60;
 
 /// The memory of one process, in bytes, and the number of nodes that share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -149,8 +151,11 @@ impl Budget {
 /// It also lets jemalloc return the pages that have been free for some seconds. By itself jemalloc does that only during
 /// later allocations from the same arena, so an idle node would keep them for ever.
 pub async fn watch() {
-    loop {
+    for check in (0..CHECKS_PER_EVICTION).cycle() {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
+        if check == 0 {
+            PROCESS.services().iter().for_each(kv::Service::evict_unread_system_rows);
+        }
         run_jemalloc_command(c"arena.4096.decay");
         table::memory::Meter::lacks(&PROCESS, 0);
     }

@@ -361,6 +361,16 @@ impl RowCache {
         self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
     }
 
+    /// Drops the segments that start in `range`, and were not read since the previous call.
+    pub fn evict_unread(&mut self, range: &KeyRange) {
+        let inside = self.segments.range_mut::<[u8], _>(bounds_from(&range.start));
+        let inside = inside.take_while(|(start, _)| range.contains(start));
+        let unread = inside.filter_map(|(start, segment)| (!segment.take_used_flag()).then(|| start.clone()));
+        for start in Vec::from_iter(unread) {
+            self.remove(&start);
+        }
+    }
+
     /// Handles a write of `key`: records it for the segments that are being loaded, and applies `change` to the cached
     /// segment that holds the key. Drops that segment if `change` returns false.
     fn on_write(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {

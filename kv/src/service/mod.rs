@@ -225,6 +225,14 @@ impl Service {
         self.inner.caches.rows.read().bytes()
     }
 
+    /// Evicts the cached rows of system tables that were not read since the previous call. Schema changes leave many
+    /// rows there that nobody reads again.
+    pub fn evict_unread_system_rows(&self) {
+        use proto::keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix};
+        let system_tables = KeyRange::new(table_prefix(SQL_KEYSPACE, 0), table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE));
+        self.inner.caches.rows.write().evict_unread(&system_tables);
+    }
+
     /// Frees the memory of the graphs, the column blocks and the row cache.
     pub fn drop_caches(&self) {
         self.inner.caches.graphs.lock().forget(&KeyRange::default());

@@ -111,6 +111,7 @@ impl Replica {
         if self.wants_to_hibernate() && others.clone().all(|p| self.hibernation.agreed.contains(&p.id)) {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
             self.hibernation.hibernating = true;
+            self.node.mut_store().release_cache(self.applied.index);
         }
     }
 
@@ -154,6 +155,7 @@ impl Replica {
         let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
         if self.config.hibernates && follows && level {
             self.hibernation.hibernating = true;
+            self.node.mut_store().release_cache(self.applied.index);
             self.hibernation.quiet_since = Some(now);
         } else {
             self.wake();

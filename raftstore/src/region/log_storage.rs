@@ -143,6 +143,14 @@ impl LogStorage {
         }
     }
 
+    /// Evicts all cached entries up to `settled` (persisted and applied), and frees their room.
+    pub(crate) fn release_cache(&mut self, settled: LogIndex) {
+        while let Some(dropped) = self.cache.pop_front_if(|entry| entry.index <= settled.0) {
+            self.cache_bytes -= entry_size(&dropped);
+        }
+        self.cache.shrink_to_fit();
+    }
+
     /// Drops the entries up to `at`. The caller also truncates the log engine.
     pub(crate) fn truncate(&mut self, at: Position) {
         debug_assert!(self.truncated.index < at.index && at.index <= self.last.index);

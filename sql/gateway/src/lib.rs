@@ -393,6 +393,11 @@ impl Gateway {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
     }
 
+    /// Frees what this gateway keeps for dropped sequences.
+    pub fn evict_dropped_sequences(&self) {
+        self.sequence_pools.evict_dropped(&self.known_catalog());
+    }
+
     /// Returns the newest known catalog of one database.
     pub fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()

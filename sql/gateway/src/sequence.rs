@@ -119,6 +119,20 @@ impl Pools {
         Pools { client, pools: Mutex::new(LruCache::new(MAX_POOLS)) }
     }
 
+    /// Removes the empty pools of sequences that are not in `catalog`, the newest catalog of all databases. A pool with
+    /// values stays, because its sequence may be new and not yet committed.
+    pub fn evict_dropped(&self, catalog: &CatalogSnapshot) {
+        let live = std::collections::BTreeSet::from_iter(catalog.sequences().map(|sequence| sequence.value_id));
+        let is_obsolete = |((id, _), pool): &(&(u32, u64), &Arc<Pool>)| {
+            !live.contains(id) && Arc::strong_count(pool) == 1 && pool.values.lock().is_empty()
+        };
+        let mut pools = self.pools.lock();
+        for key in Vec::from_iter(pools.iter().filter(is_obsolete).map(|(key, _)| *key)) {
+            pools.pop(&key);
+        }
+        catalog::aging_cache::shrink_to_fit(&mut pools);
+    }
+
     fn pool(&self, sequence: &Sequence) -> Arc<Pool> {
         let mut pools = self.pools.lock();
         Arc::clone(pools.get_or_insert((sequence.value_id, sequence.version), Arc::default))

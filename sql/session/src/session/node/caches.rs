@@ -71,6 +71,7 @@ impl SqlNode {
         self.planner.evict_unused();
         self.gateway.seen_catalogs().evict_unused();
         self.gateway.statistics().evict_dropped(&self.gateway.known_catalog());
+        self.gateway.evict_dropped_sequences();
         table::descriptor_cache::evict_unused();
         system::cache::evict_unused();
         catalog::analyzer_catalog::analyzer_cache::evict_unused();
