@@ -147,6 +147,22 @@ fn a_segment_follows_writes_and_a_full_cache_fills_seldom() {
 }
 
 #[test]
+fn a_segment_that_nobody_reads_is_evicted_only_inside_the_range() {
+    let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
+    let (watch, gap) = cache.watch(key(1));
+    cache.offer(watch, Segment::read(&*MemoryEngine::new().snapshot(), &gap, 4).unwrap(), Timestamp::ZERO);
+    let (inside, outside) = (KeyRange::new(key(0), key(2)), KeyRange::new(key(0), key(1)));
+    for _ in 0..3 {
+        cache.evict_unread(&inside);
+        assert_eq!(cache.value_at(&key(2), at(1)), Some(None), "a new or read segment stays");
+    }
+    [&outside, &outside, &inside].into_iter().for_each(|range| cache.evict_unread(range));
+    assert_eq!(cache.segments.len(), 1);
+    cache.evict_unread(&inside);
+    assert_eq!((cache.segments.len(), cache.bytes()), (0, 0));
+}
+
+#[test]
 fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
     let (engine, last) = (MemoryEngine::new(), KEYS - 1);
     let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
