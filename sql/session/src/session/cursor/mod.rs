@@ -179,7 +179,7 @@ impl Session {
             let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
             let mut buffer = RowBuffer::default();
             source.read_rows(session, left, &mut buffer)?;
-            session.to_row_batch(&source.query, buffer, &running.shape, formats).map(Some)
+            session.build_row_batch(&source.query, buffer, &running.shape, formats).map(Some)
         })?;
         running.ready_batches.extend(batch);
         running.is_drained = *left == 0;

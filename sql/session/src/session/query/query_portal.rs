@@ -352,14 +352,14 @@ impl Session {
         }
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
-            running.ready_batches.push_back(self.to_row_batch(&source.query, buffer, &running.shape, formats)?);
+            running.ready_batches.push_back(self.build_row_batch(&source.query, buffer, &running.shape, formats)?);
         }
         Ok(())
     }
 
     /// Converts the executor's rows to a batch of result rows, for a client that has requested the column `formats`.
     /// Some types, such as `regclass`, need the session to be formatted, so they are converted to text here.
-    pub(crate) fn to_row_batch(
+    pub(crate) fn build_row_batch(
         &mut self,
         query: &CachedQuery,
         rows: RowBuffer,
