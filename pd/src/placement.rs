@@ -122,3 +122,15 @@ pub fn replace(
 pub fn plan(view: &RegionView, kind: Kind, rule: &'static str, steps: Vec<Step>, reason: String) -> Plan {
     Plan { region: view.id(), epoch: view.epoch(), kind, steps, rule, reason }
 }
+
+/// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas
+/// into one failure domain.
+pub(crate) fn may_move(survey: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
+    if view.is_on(to) {
+        return false;
+    }
+    let stores = SchedulingView::stores_of(&view.region);
+    let after = stores.iter().map(|store| if *store == from { to } else { *store });
+    survey.eligibility(view).permits_move(&stores, from, to)
+        && crowding(survey, after) <= crowding(survey, stores.iter().copied())
+}

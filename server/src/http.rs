@@ -19,8 +19,8 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use platform::{
-    channels::Socket,
     clock::Tasks,
+    socket::Socket,
     tls::{
         certificate::CertificateRole,
         {self},

@@ -14,7 +14,7 @@ use super::colocate_replica::Copysets;
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
-    placement::{self, crowding, plan as make},
+    placement::{self, may_move, plan as make},
     scheduling_view::{EMPTY_REGION_BYTES, SchedulingView, StoreStats, weight},
 };
 
@@ -133,16 +133,4 @@ impl<'a> BalanceRound<'a> {
         );
         Some(make(view, Kind::Improve, RULE, steps, reason))
     }
-}
-
-/// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas
-/// into one failure domain.
-pub(super) fn may_move(survey: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
-    if view.is_on(to) {
-        return false;
-    }
-    let stores = SchedulingView::stores_of(&view.region);
-    let after = stores.iter().map(|store| if *store == from { to } else { *store });
-    survey.eligibility(view).permits_move(&stores, from, to)
-        && crowding(survey, after) <= crowding(survey, stores.iter().copied())
 }

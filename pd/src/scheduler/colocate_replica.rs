@@ -12,11 +12,10 @@ use std::collections::BTreeMap;
 
 use proto::StoreId;
 
-use super::balance_region::may_move;
 use crate::{
     cluster::{CpuLevel, RegionView},
     operator::{Kind, Plan, Step},
-    placement::{self, plan as make},
+    placement::{self, may_move, plan as make},
     scheduling_view::{SchedulingView, StoreStats, weight},
 };
 

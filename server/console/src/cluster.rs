@@ -224,7 +224,7 @@ impl Snapshot {
     /// The time until the next snapshot when no console is open, in milliseconds.
     pub fn background_refresh_ms(&self) -> u64 {
         let listed = (self.regions.len() * self.stores.len()) as u64;
-        crate::heat_map::COLUMN_MS.max(listed * 1_000 / BACKGROUND_REGIONS_PER_S)
+        crate::COLUMN_MS.max(listed * 1_000 / BACKGROUND_REGIONS_PER_S)
     }
 }
 

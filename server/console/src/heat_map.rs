@@ -7,12 +7,10 @@ use std::{borrow::Cow, collections::VecDeque};
 use serde::Serialize;
 
 use crate::{
-    RETENTION_MS,
+    COLUMN_MS, RETENTION_MS,
     cluster::{RegionView, Snapshot},
 };
 
-/// The sampling period of the heat map, in milliseconds. At most one column is recorded per period.
-pub const COLUMN_MS: u64 = 10_000;
 /// The maximum number of columns (points in time) that the heat map keeps.
 const COLUMNS_MAX: usize = (RETENTION_MS / COLUMN_MS) as usize;
 /// The maximum number of key ranges in a column. Neighbouring regions are summed to stay below it.

@@ -29,3 +29,5 @@ pub mod wire {
 
 /// How far back the charts and the heat map reach, in milliseconds.
 pub const RETENTION_MS: u64 = 3_600_000;
+/// The sampling period of the heat map, in milliseconds. At most one column is recorded per period.
+pub const COLUMN_MS: u64 = 10_000;

@@ -4,10 +4,6 @@ use std::{collections::HashMap, error::Error, io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -16,11 +12,9 @@ use tonic::{
 use crate::{
     inline::Executor,
     relay::{self, RoutedSocket, Routes},
+    socket::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
     tls::Tls,
 };
-
-/// The timeout for connecting to a node. Within a data centre that takes milliseconds, so a slower host counts as down.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval between HTTP/2 keep-alive pings, which detect a host that has vanished.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,10 +29,6 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The maximum number of cached connections, far above any cluster's size. At the limit the cache is cleared.
 const ADDRESSES_MAX: usize = 4096;
-
-/// TCP, or TLS over TCP.
-pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// A cache of gRPC connections, which are opened lazily and reconnect automatically.
 #[derive(Debug, Default)]
@@ -116,22 +106,6 @@ async fn connect(address: String, tls: Option<Arc<Tls>>, routes: Arc<Routes>) ->
     };
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
     Ok(TokioIo::new(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route)))
-}
-
-pub(crate) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-/// Performs the TLS handshake with the node at `address`, if there is `tls`.
-pub(crate) async fn tls_handshake(
-    socket: Box<dyn Socket>,
-    address: &str,
-    tls: Option<&Tls>,
-) -> io::Result<Box<dyn Socket>> {
-    let Some(tls) = tls else { return Ok(socket) };
-    Ok(Box::new(tls.connect(socket, address).await?))
 }
 
 /// Builds the endpoint for an address. The scheme is `http` even with TLS, which the connector adds.

@@ -5,7 +5,7 @@
 //!      └───────────────────▲         data_dir            the locked data directory
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
-//!                                    relay               connections through a third node
+//!                                    socket, relay       a socket to a node: direct, or through a third node
 //! ```
 //!
 //! This crate does not depend on the SQL crates, so that editing them does not recompile it. It listens on no port; the
@@ -17,6 +17,7 @@ pub mod clock;
 pub mod data_dir;
 pub mod inline;
 pub mod relay;
+pub mod socket;
 pub mod tcp;
 pub mod tls;
 

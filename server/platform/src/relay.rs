@@ -25,7 +25,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
-    channels::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
+    socket::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
     tls::Tls,
 };
 

@@ -12,9 +12,10 @@ use proto::{
 };
 use tokio::{sync::MutexGuard, time::timeout};
 use web_console::{
+    COLUMN_MS,
     cluster::{Snapshot, TableNames},
     events::EventLog,
-    heat_map::{COLUMN_MS, HeatMap},
+    heat_map::HeatMap,
 };
 
 use crate::{pgwire::Phase, process::Server};

@@ -30,7 +30,7 @@ use proto::wire::{KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, Region
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, transport::Channel};
 
-use super::{call_streams::ResponseStream, client::call_error};
+use super::{call_streams::ResponseStream, status::call_error};
 
 /// The maximum size of a kv request that is batched with others, in bytes. A larger one gets its own gRPC stream.
 const SHORT_REQUEST_BYTES: usize = 16 << 10;

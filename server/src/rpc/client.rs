@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use node::{CallError, NodeRpc};
 use platform::{
     MESSAGE_BYTES_MAX,
-    channels::{Channels, reason, was_never_sent},
+    channels::Channels,
     clock::Tasks,
     stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
 };
@@ -19,6 +19,7 @@ use tonic::{Response, Status, transport::Channel};
 use super::{
     batch_calls::{BatchCalls, is_short},
     call_streams::CallStreams,
+    status::call_error,
 };
 
 /// The timeout of a call whose header has no deadline. It is longer than an election, which a call may have to wait
@@ -64,16 +65,10 @@ impl GrpcRpc {
     }
 }
 
-/// Returns the connection to `address`. An error is wrapped as a `ConnectError`, so that [`was_never_sent`] tells the
+/// Returns the connection to `address`. An error is wrapped as a `ConnectError`, so that [`call_error`] tells the
 /// caller that its request was not sent.
 fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status> {
     channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
-}
-
-/// Converts the status of a failed call: to `Unreachable` if the request was certainly never sent, otherwise to `Lost`.
-pub(super) fn call_error(address: &str, status: &Status) -> CallError {
-    let reason = format!("{address}: {}", reason(status));
-    if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }
 }
 
 pub(super) async fn with_timeout<T>(

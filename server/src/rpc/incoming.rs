@@ -11,9 +11,9 @@ use std::{
 use futures::{Stream, StreamExt, stream};
 use node::Node;
 use platform::{
-    channels::Socket,
     clock::Tasks,
     relay,
+    socket::Socket,
     tls::{
         Tls,
         certificate::{CertificateRole, Subject},

@@ -14,8 +14,9 @@ use proto::wire::{PingRequest, PingResponse};
 use tonic::{Code, Request, Response};
 
 use super::{
-    client::{call_error, with_timeout},
+    client::with_timeout,
     services::{RpcResult, Services},
+    status::call_error,
 };
 
 /// The timeout of a ping. The link counts as down before then.

@@ -27,4 +27,5 @@ mod samples;
 pub mod server;
 pub mod services;
 mod snapshots;
+mod status;
 pub mod streams;

@@ -15,12 +15,11 @@ use replication::{
 use session::Session;
 
 use super::{
+    LABEL,
     batch::{ApplyBatch, ApplyError},
     mapping::{self, RelationMapping},
 };
 
-/// The text that `pg_stat_activity` and the views of locks show for a worker.
-pub(crate) const LABEL: &str = "applying the changes of a subscription";
 /// The maximum number of changes whose rows are locked and read together.
 const BATCH_CHANGES: usize = 1024;
 

@@ -38,7 +38,7 @@ use table::{
 };
 
 use super::{
-    apply::LABEL,
+    LABEL,
     mapping::{ColumnDefault, Destination, LookupMethod, RelationMapping},
 };
 

@@ -25,3 +25,6 @@ mod table_copy;
 mod worker;
 
 pub use launcher::run;
+
+/// The text that `pg_stat_activity` and the views of locks show for a worker.
+const LABEL: &str = "applying the changes of a subscription";

@@ -26,10 +26,7 @@ use replication::{
 };
 use session::Session;
 
-use super::{
-    apply::{Applier, LABEL},
-    batch::ApplyError,
-};
+use super::{LABEL, apply::Applier, batch::ApplyError};
 
 /// How often a worker stores a changed position, and asks an idle publisher for a keepalive.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ use catalog::{
 use proto::Timestamp;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
 
-use super::parse::characters;
+use super::locate::characters;
 
 /// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -117,7 +117,13 @@ fn find_token_position(sql: &str, fits: impl Fn(&Tokens, usize) -> bool) -> Opti
     let tokens = Tokens(tokens);
     let at = (0..tokens.0.len()).find(|at| fits(&tokens, *at))?;
     let start = tokens.0[at].span.start;
-    super::parse::characters(sql, start.line as usize, start.column as usize)
+    characters(sql, start.line as usize, start.column as usize)
+}
+
+/// Converts a 1-based line and column to a 1-based character position.
+pub fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
+    let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
+    u32::try_from(before + column).ok()
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ use sqlparser::{
 };
 
 use super::{
-    Command, ExecuteArgument, ExecuteStatement, as_of, copy, cursor, identifier::relation_name, inner, operator_chains,
-    row_lock, split::skip_blank,
+    Command, ExecuteArgument, ExecuteStatement, as_of, copy, cursor, identifier::relation_name, inner,
+    locate::characters, operator_chains, row_lock, split::skip_blank,
 };
 
 /// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
@@ -265,12 +265,6 @@ pub fn syntax(error: ParserError, sql: &str) -> SqlError {
 fn error_position(place: &str, sql: &str) -> Option<u32> {
     let (line, column) = place.split_once(", Column: ")?;
     characters(sql, line.trim().parse().ok()?, column.trim().parse().ok()?)
-}
-
-/// Converts a 1-based line and column to a 1-based character position.
-pub fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
-    let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
-    u32::try_from(before + column).ok()
 }
 
 #[cfg(test)]

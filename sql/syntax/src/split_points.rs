@@ -22,8 +22,10 @@ use sqlparser::{
 };
 
 use super::{
-    Command, operator_chains,
-    parse::{MAX_DEPTH, characters, parse_one, syntax},
+    Command,
+    locate::characters,
+    operator_chains,
+    parse::{MAX_DEPTH, parse_one, syntax},
 };
 
 /// A statement with a SPLIT clause.

@@ -7,6 +7,7 @@
 //! ```
 
 mod child;
+mod http_client;
 mod load;
 mod nodes;
 mod proxy;

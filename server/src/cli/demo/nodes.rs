@@ -15,7 +15,7 @@ use platform::clock::SystemClock;
 
 use super::{
     child::{ChildProcess, last_line},
-    proxy::send,
+    http_client::send,
 };
 use crate::logging::{LogFormat, LogOptions};
 

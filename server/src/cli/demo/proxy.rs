@@ -1,11 +1,11 @@
 //! The demo's web console port. It serves the pages itself, and forwards API requests to a running node. So the console
 //! keeps working no matter which node is stopped.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     Router,
-    body::{Body, to_bytes},
+    body::Body,
     extract::{Request, State},
     http::{HeaderMap, header},
     middleware,
@@ -13,21 +13,14 @@ use axum::{
     routing::{any, get, post},
 };
 use bytes::Bytes;
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::{net::TcpStream, time::timeout};
 
-use super::nodes::Nodes;
+use super::{http_client::send, nodes::Nodes};
 use crate::console::{
     guard::{self, Site},
     reply::{ApiError, Reply, json, read_body, read_json},
 };
-
-/// How long a node may take to answer. The node's own timeouts are shorter.
-const NODE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The maximum size of a node's response, in bytes.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the HTTP routes of the demo's web console, which listens on `address`.
 pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
@@ -40,21 +33,6 @@ pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
         .fallback(guard::asset)
         .layer(middleware::from_fn_with_state(site, guard::protect))
         .with_state(nodes)
-}
-
-/// Sends a request to a node on a new connection, and reads the whole response.
-pub(super) async fn send(node: SocketAddr, request: Request) -> anyhow::Result<Response<Bytes>> {
-    let exchange = async {
-        let stream = TokioIo::new(TcpStream::connect(node).await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        let response = async move {
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            anyhow::Ok(Response::from_parts(head, to_bytes(Body::new(body), RESPONSE_BYTES_MAX).await?))
-        };
-        // The connection ends when `sender` is dropped. Its errors also fail the response.
-        tokio::join!(response, connection).0
-    };
-    timeout(NODE_TIMEOUT, exchange).await?
 }
 
 async fn send_to_oldest_node(nodes: &Nodes, request: Request) -> Result<Response<Bytes>, ApiError> {

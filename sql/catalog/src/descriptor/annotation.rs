@@ -1,8 +1,6 @@
 //! Annotations: table properties that do not affect the stored rows. The system tables show them, for dumps and
 //! migration tools. Pure logic, without I/O.
 
-use std::collections::BTreeMap;
-
 use crate::{ColumnDescriptor, TableDescriptor, descriptor::relationships::TableRelationships};
 
 /// The kind of an annotation. The discriminants are part of the stored format.
@@ -90,9 +88,6 @@ pub const WHOLE: u32 = 0;
 
 /// The separator in a list of names, which no name can contain.
 pub const NAME_SEPARATOR: &str = "\0";
-
-/// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
-pub type Annotations = BTreeMap<u64, String>;
 
 fn key(topic: AnnotationKind, part: u32) -> u64 {
     (topic as u64) << 32 | u64::from(part)

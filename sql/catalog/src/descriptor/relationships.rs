@@ -9,13 +9,18 @@
 //!
 //! Adding or removing a child changes both descriptors, so that statements on either table are replanned.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 use crate::{
     TableDescriptor,
-    descriptor::{annotation::Annotations, callable::ReferencedRoutines},
+    descriptor::callable::ReferencedRoutines,
     error::{SqlError, SqlResult, SqlState},
 };
+
+/// A table's annotations, keyed by their kind and the part of the table (column, index, check) that they apply to.
+pub type Annotations = BTreeMap<u64, String>;
 
 /// A table's relationships to other catalog objects, and its table-level options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use rupg_types::{Array, Range, Value, oid};
 use crate::{
     Runtime,
     compat::{any_array, version::lsn_output},
-    eval::{self, function::LARGE_VALUE_BYTES},
+    eval::{self, LARGE_VALUE_BYTES},
     extensions::object_names,
 };
 

@@ -14,7 +14,6 @@ use crate::{
         binding::source::parse_tree,
         casts::probe::TypeProber,
         compat::{column_privileges, utility_parameters},
-        objects::is_sort_column_cast_error,
         privileges::StatementOrigin,
     },
     catalog::thread_types,
@@ -230,4 +229,10 @@ pub(crate) fn inline_arguments(
     let query = script.analyze(runtime, split_collation_type(function, types, runtime)?.0, 0)?.unwrap_or_default();
     let arguments = utility_parameters::resolve(source.clone(), &query, values);
     utility_parameters::substitute(text, source, &arguments, runtime)
+}
+
+/// Returns true if `error` says that the analyser cannot cast a function's result column, because ORDER BY, GROUP BY or
+/// DISTINCT uses that column.
+pub(crate) fn is_sort_column_cast_error(error: &Error) -> bool {
+    error.message().starts_with("a cast of a sorted column")
 }

@@ -10,8 +10,9 @@ use rupg_sql::{
 
 use super::{
     column::{ColumnDefinition, IdentityClause},
-    constraint::{Constraint, Deferral},
+    constraint::Constraint,
     create_table::partition_bound,
+    deferral::Deferral,
     expression::Expression,
     name::{RelationName, TypeName},
     sequence::SequenceOptions,

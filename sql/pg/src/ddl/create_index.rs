@@ -9,7 +9,7 @@ use rupg_sql::{
 };
 
 use super::{
-    constraint::Deferral,
+    deferral::Deferral,
     expression::{Expression, ExpressionForm},
     name::RelationName,
     source::{StatementTokens, require_node, to_owned_name},

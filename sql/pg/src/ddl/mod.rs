@@ -17,6 +17,7 @@ mod create_index;
 mod create_table;
 mod create_table_as;
 pub mod databases;
+mod deferral;
 mod event_trigger;
 mod expression;
 mod name;
@@ -37,12 +38,13 @@ pub use self::{
     alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     command::{CommandSubject, DdlCommand},
-    constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
+    constraint::{CheckClause, Constraint, ForeignKeyClause, KeyClause, ReferentialAction},
     create_index::{
         CreateIndex, ExclusionClause, IndexKey, collated_column, exclusion_definition, with_index_parameters,
     },
     create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,
+    deferral::Deferral,
     event_trigger::{DdlEvent, EventTriggerAction, EventTriggerStatement},
     expression::{Expression, ExpressionForm},
     name::{RelationName, TypeName},

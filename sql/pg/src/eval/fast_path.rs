@@ -168,7 +168,7 @@ fn as_ascii(value: &Value) -> Option<&str> {
 }
 
 fn concatenate(left: &str, right: &str) -> Option<Value> {
-    (left.len() + right.len() < super::function::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
+    (left.len() + right.len() < super::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
 }
 
 fn ilike(text: &Value, pattern: &Value) -> Option<bool> {

@@ -13,7 +13,7 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value};
 
 use super::{
-    RowEnvironment, Scalar, container,
+    LARGE_VALUE_BYTES, RowEnvironment, Scalar, container,
     fast_path::{self, FastPath},
 };
 use crate::{
@@ -27,9 +27,6 @@ use crate::{
     runtime::ValueStream,
     tree,
 };
-
-/// For a function result of at least this size, memory is reserved from the session, which may refuse it.
-pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 
 /// The implementation of a function.
 enum Implementation {

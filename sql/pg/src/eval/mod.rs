@@ -55,6 +55,9 @@ pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
 pub(crate) use sort_order::compare_default;
 
+/// For a function result of at least this size, memory is reserved from the session, which may refuse it.
+pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
+
 /// Builds the expression that reads a register, that is, one column of the executor's current row.
 pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::Var(Var { relation: id.index(), attnum: 1, levels_up: 0 }), type_oid) }

@@ -2,10 +2,9 @@
 
 use pg::tree::Expr;
 
-use super::stream::common_prefix_length;
+use super::stream::{bound_rows, common_prefix_length};
 use crate::{
     access::PathGoal,
-    cost,
     expression::{Columns, returns_set, substitute},
     logical::{Grouping, LimitClause, QueryBlock, WindowClause},
     plan::SortKey,
@@ -38,15 +37,6 @@ impl OrderRequirement {
         // rows.
         let stops_early = self.order.is_empty() || common_prefix_length(&self.order, &order) > 0;
         OrderRequirement { rows: self.rows.filter(|_| stops_early).map(|rows| rows * fan_in), order, can_hash }
-    }
-}
-
-/// Returns the value of an OFFSET or LIMIT clause, or a guess if it is not a constant. `None` if the clause is absent
-/// or NULL.
-pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
-    match bound.as_ref()?.as_const() {
-        Some(rows) => rows.as_i64().map(|rows| rows.max(0) as f64),
-        None => Some(cost::UNKNOWN_LIMIT),
     }
 }
 

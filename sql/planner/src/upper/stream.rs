@@ -2,7 +2,6 @@
 
 use pg::tree::Expr;
 
-use super::goal::bound_rows;
 use crate::{
     cost,
     logical::LimitClause,
@@ -113,4 +112,13 @@ impl OrderedPlan {
 /// hashing, so that fields that cannot be compared raise an error.
 pub(super) fn has_record_key(state: &PlannerState, keys: &[SortKey]) -> bool {
     keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
+}
+
+/// Returns the value of an OFFSET or LIMIT clause, or a guess if it is not a constant. `None` if the clause is absent
+/// or NULL.
+pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
+    match bound.as_ref()?.as_const() {
+        Some(rows) => rows.as_i64().map(|rows| rows.max(0) as f64),
+        None => Some(cost::UNKNOWN_LIMIT),
+    }
 }

@@ -19,8 +19,6 @@ use sqlparser::ast::{
 };
 use syntax::{identifier::folded, row_lock, type_names};
 
-use super::compile::is_default;
-
 /// Returns whether PostgreSQL's grammar accepts `sql`, and finds exactly those parts of `statement` in it that a key
 /// plan can use.
 pub fn has_same_tree_in_grammar(sql: &str, statement: &Statement) -> bool {
@@ -297,4 +295,9 @@ fn is_number(expr: &Expr) -> bool {
         Expr::Value(value) => matches!(value.value, Value::Number(..)),
         _ => false,
     }
+}
+
+/// Returns whether `expr` is the keyword DEFAULT, which the parser reads as a column name.
+pub fn is_default(expr: &Expr) -> bool {
+    matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }

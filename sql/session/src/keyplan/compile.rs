@@ -19,7 +19,11 @@ use syntax::{
 use table::write::Target;
 
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
-use crate::keyplan::{canonical, identity, returning::mark};
+use crate::keyplan::{
+    canonical::{self, is_default},
+    identity,
+    returning::mark,
+};
 
 /// The built-in functions that a key plan can call.
 const FUNCTIONS: &[&str] = &["now", "transaction_timestamp", "nextval"];
@@ -417,11 +421,6 @@ fn compile_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Res
         }
         None => Ok(default_scalar(table, at)?),
     }
-}
-
-/// Returns whether `expr` is the keyword DEFAULT, which the parser reads as a column name.
-pub fn is_default(expr: &Expr) -> bool {
-    matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
 /// Returns the SET list of an UPDATE as (column position, expression). Fails with 0A000 for `SET (a, b) = …`.

@@ -6,10 +6,7 @@ use catalog::{
 };
 use sqlparser::ast::{Expr, Query, SetExpr};
 
-/// Returns whether `expr` is the keyword DEFAULT, which the parser reads as a column name.
-fn is_default(expr: &Expr) -> bool {
-    matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
-}
+use super::canonical::is_default;
 
 /// Fails with 428C9 for an INSERT whose source has values for a column that is GENERATED ALWAYS.
 pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -> SqlResult<()> {

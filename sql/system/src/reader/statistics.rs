@@ -8,7 +8,11 @@ use catalog::{
     types::PgType,
 };
 use pg::{Array, SessionSnapshot, Value};
-use table::statistics::{self, column::ColumnRecord, distribution::Distribution, elements::element_type};
+use table::statistics::{
+    self,
+    column::ColumnRecord,
+    distribution::{Distribution, element_type},
+};
 
 use super::PAGE_BYTES;
 

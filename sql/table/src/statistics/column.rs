@@ -23,8 +23,7 @@ use proto::version::Feature;
 
 use super::{
     analysis::RowSample,
-    distribution::{DEFAULT_TARGET, Distribution, is_text_array},
-    elements::element_type,
+    distribution::{DEFAULT_TARGET, Distribution, element_type, is_text_array},
     object::{adapt_to_type, average_width, column_target, rank_values},
     sample::{ColumnSummary, Summary},
 };

@@ -164,8 +164,7 @@ impl Distribution {
     pub(super) fn renumber_oids(&mut self, type_oid: u32, new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
         self.values.iter_mut().try_for_each(|value| pg::embedded_oids::renumber(type_oid, value, new_oid))?;
         let mut elements = self.elements.iter_mut().flat_map(|elements| &mut elements.values);
-        elements
-            .try_for_each(|value| pg::embedded_oids::renumber(super::elements::element_type(type_oid)?, value, new_oid))
+        elements.try_for_each(|value| pg::embedded_oids::renumber(element_type(type_oid)?, value, new_oid))
     }
 
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at
@@ -252,5 +251,19 @@ pub(super) mod tests {
         assert_eq!(ranked(0..100).distinct(5000.0), 5000.0);
         assert_eq!(ranked((0..100).map(|row| row % 7)).distinct(5000.0), 7.0);
         assert_eq!(ranked([-1, -1]).distinct(2.0), 0.0);
+    }
+}
+
+/// Returns the type of the elements that are counted in values of the type `type_oid`. `None` if it has no elements, or
+/// if they cannot be both sorted and hashed.
+pub fn element_type(type_oid: u32) -> Option<u32> {
+    const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
+    match pg::types::below_domains(type_oid, -1).0 {
+        oid::TSVECTOR => Some(oid::TEXT),
+        oid::INT2VECTOR | oid::OIDVECTOR => None,
+        base => {
+            let element = pg::types::row(base).filter(|row| row.category == b'A')?.elem;
+            (pg::keys::is_ordered(element) && !WITHOUT_HASH.contains(&element)).then_some(element)
+        }
     }
 }

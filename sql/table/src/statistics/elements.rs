@@ -7,28 +7,14 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use catalog::error::SqlResult;
-use pg::{Value, collation::Collator, oid};
+use pg::{Value, collation::Collator};
 
-use super::distribution::{ElementDistribution, MAX_LIST_BYTES, MAX_VALUE_BYTES, sort_key};
+use super::distribution::{ElementDistribution, MAX_LIST_BYTES, MAX_VALUE_BYTES, element_type, sort_key};
 
 /// The number of elements that are listed for each unit of the statistics target.
 const ELEMENTS_PER_TARGET: usize = 10;
 /// An element is listed only if its count exceeds the greatest possible error of a count by this factor.
 const MIN_COUNT_PER_ERROR: usize = 9;
-
-/// Returns the type of the elements that are counted in values of the type `type_oid`. `None` if it has no elements, or
-/// if they cannot be both sorted and hashed.
-pub fn element_type(type_oid: u32) -> Option<u32> {
-    const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
-    match pg::types::below_domains(type_oid, -1).0 {
-        oid::TSVECTOR => Some(oid::TEXT),
-        oid::INT2VECTOR | oid::OIDVECTOR => None,
-        base => {
-            let element = pg::types::row(base).filter(|row| row.category == b'A')?.elem;
-            (pg::keys::is_ordered(element) && !WITHOUT_HASH.contains(&element)).then_some(element)
-        }
-    }
-}
 
 struct ElementCount {
     value: Value,

@@ -33,6 +33,7 @@ use rupg_sql::{
 use rupg_types::oid;
 
 use self::generated_definitions::object_identity;
+use super::sql_body::{is_sort_column_cast_error, validated_source};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::{
@@ -193,12 +194,6 @@ fn rows_by_object(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<CatalogRow>> {
         owner.into_iter().for_each(|owner| add(owner, CatalogRow::Other(format!("{subject:?}: {text}"))));
     }
     found
-}
-
-/// Returns true if `error` says that the analyser cannot cast a function's result column, because ORDER BY, GROUP BY or
-/// DISTINCT uses that column.
-pub(crate) fn is_sort_column_cast_error(error: &Error) -> bool {
-    error.message().starts_with("a cast of a sorted column")
 }
 
 fn is_multirange(row: &Type) -> bool {
@@ -718,8 +713,7 @@ impl AnalyzerCatalog {
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
         let function = extended.catalog().functions().find(is_made).filter(|function| function.lang == oids::SQL);
-        let corrected =
-            function.map(|function| super::sql_body::validated_source(function, &runtime)).transpose()?.flatten();
+        let corrected = function.map(|function| validated_source(function, &runtime)).transpose()?.flatten();
         for option in again.options.iter_mut().flatten() {
             if let (Node::DefElem(option), Some(body)) = (option, &corrected)
                 && option.defname.as_deref() == Some("as")
