@@ -63,12 +63,12 @@ class Load:
 
     def errors(self):
         """The errors that clients received, one line each."""
-        said = []
+        problems = []
         for node in self.nodes:
             for line in (self.folder / f"errors{node}").read_text().splitlines():
                 if "error" in line.lower():
-                    said.append(f"node {node + 1}: {line}")
-        return said + [f"{failed} transactions failed" for failed in [self._read()[1]] if failed]
+                    problems.append(f"node {node + 1}: {line}")
+        return problems + [f"{failed} transactions failed" for failed in [self._read()[1]] if failed]
 
     def done(self, until=None):
         """The finished transactions, ordered by end time. Waits until the log reaches the time `until`."""
@@ -110,8 +110,8 @@ def most(cluster, nodes, table, rows, clients, seconds=5):
         script.write_text(UPDATE.format(table=table, first=rows[0], last=rows[1]))
         commands = [[*options(cluster.sql[n], str(script), clients), "-T", str(seconds), "postgres"] for n in nodes]
         started = [subprocess.Popen(c, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) for c in commands]
-        said = [process.communicate()[0] for process in started]
-    found = [re.search(r"tps = ([\d.]+) \(without", text) for text in said]
+        outputs = [process.communicate()[0] for process in started]
+    found = [re.search(r"tps = ([\d.]+) \(without", text) for text in outputs]
     if None in found:
-        raise SystemExit("pgbench: " + "\n".join(said)[-2000:])
+        raise SystemExit("pgbench: " + "\n".join(outputs)[-2000:])
     return sum(float(f.group(1)) for f in found)

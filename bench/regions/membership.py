@@ -105,11 +105,11 @@ class Lowest:
 
     def look(self):
         while not self.stop.wait(0.5):
-            said, _ = self.cluster.ask(0, "region", "list")
-            for region in said or []:
+            regions, _ = self.cluster.ask(0, "region", "list")
+            for region in regions or []:
                 voters = sum(not peer.endswith(" learner") for peer in region["peers"])
                 self.voters = min(self.voters, voters)
-            self.looks += said is not None
+            self.looks += regions is not None
 
     def __enter__(self):
         self.thread.start()
@@ -152,7 +152,7 @@ def drain(cluster, checks):
 
 
 def is_whole(cluster, lost):
-    said, _ = cluster.ask(0, "region", "list")
-    return said and all(
-        len(r["peers"]) == 3 and not any(" " in p or store_of(p) == lost for p in r["peers"]) for r in said
+    regions, _ = cluster.ask(0, "region", "list")
+    return regions and all(
+        len(r["peers"]) == 3 and not any(" " in p or store_of(p) == lost for p in r["peers"]) for r in regions
     )

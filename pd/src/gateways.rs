@@ -52,7 +52,7 @@ pub struct Gateways {
     fenced_stores: BTreeSet<StoreId>,
     /// Whether `fenced_stores` contains all stores of the cluster. If so, no catalog lease from an earlier PD is still
     /// in use.
-    knows_all: bool,
+    all_stores_fenced: bool,
 }
 
 impl Gateways {
@@ -90,10 +90,10 @@ impl Gateways {
 
     /// Records that no catalog lease from an earlier PD can be in use on the node of `store`. Returns `true` when this
     /// first becomes true for all of the cluster's `stores`.
-    pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
+    pub fn mark_fenced(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
         self.fenced_stores.insert(store);
-        let knows_all = stores.into_iter().all(|store| self.fenced_stores.contains(&store));
-        knows_all && !std::mem::replace(&mut self.knows_all, true)
+        let all_stores_fenced = stores.into_iter().all(|store| self.fenced_stores.contains(&store));
+        all_stores_fenced && !std::mem::replace(&mut self.all_stores_fenced, true)
     }
 
     /// Returns the store on the same node as the SQL gateway.
@@ -105,7 +105,7 @@ impl Gateways {
     /// expired by the gateway's own clock, or that the gateway's process has exited.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heartbeat = self.last_heartbeats.get(&gateway);
-        let since = if self.knows_all { None } else { Some(self.since_ms) };
+        let since = if self.all_stores_fenced { None } else { Some(self.since_ms) };
         let last = heartbeat.map(|heartbeat| heartbeat.at_ms).max(since);
         !heartbeat.is_some_and(|heartbeat| heartbeat.process_ended)
             && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
@@ -114,7 +114,7 @@ impl Gateways {
     /// Returns the ids of the SQL gateways that may still believe that they hold a catalog lease. Shortly after a PD
     /// fail-over, the list includes id 0 as a placeholder for gateways that only the previous PD knew.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
-        let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
+        let older = (!self.all_stores_fenced && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes =
             |heartbeat: &LastHeartbeat| !heartbeat.process_ended && now_ms.saturating_sub(heartbeat.at_ms) < BELIEF_MS;
         let live_gateways = self.last_heartbeats.iter().filter(|(_, heartbeat)| believes(heartbeat));
@@ -161,9 +161,9 @@ mod tests {
         let mut gateways = Gateways::new(1_000);
         let stores = [1, 2].map(StoreId);
         gateways.hear(7, process(1, 1), 1_100);
-        assert!(!gateways.knows(StoreId(1), stores) && gateways.is_alive(8, 1_100));
+        assert!(!gateways.mark_fenced(StoreId(1), stores) && gateways.is_alive(8, 1_100));
         gateways.hear(9, process(2, 4), 1_200);
-        assert!(gateways.knows(StoreId(2), stores) && !gateways.knows(StoreId(2), stores));
+        assert!(gateways.mark_fenced(StoreId(2), stores) && !gateways.mark_fenced(StoreId(2), stores));
         assert!(!gateways.is_alive(8, 1_200) && gateways.is_alive(9, 1_200));
         assert_eq!(gateways.alive(1_200), [7, 9]);
     }

@@ -98,7 +98,7 @@ class Connection:
         while self.running and not self.link.is_busy():
             outcome, result = self.running, self.link.get_result()
             if result is None:
-                outcome.notices += [f"NOTIFY {said.relname.decode()} {said.extra.decode()}" for said in iter(self.link.notifies, None)]
+                outcome.notices += [f"NOTIFY {notify.relname.decode()} {notify.extra.decode()}" for notify in iter(self.link.notifies, None)]
                 self.running = None
             elif result.status == pq.ExecStatus.FATAL_ERROR:
                 outcome.state = (result.error_field(pq.DiagnosticField.SQLSTATE) or b"08006").decode()

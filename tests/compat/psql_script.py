@@ -118,11 +118,11 @@ class Script:
             if not re.search(r"^(?:copy|select|insert|create|drop|alter|set|reset|rollback)\b.*;", rows, re.IGNORECASE | re.MULTILINE):
                 self.take(end.end() + 1 if end else len(self.text))
         elif re.search(r"\bcopy\b.*\bfrom\s+:'filename'", body, re.IGNORECASE | re.DOTALL):
-            said = re.findall(r"\\set filename :abs_srcdir '/data/([^']*)'", self.text[: self.at])
-            if said and (self.data / said[-1]).exists():
+            file_names = re.findall(r"\\set filename :abs_srcdir '/data/([^']*)'", self.text[: self.at])
+            if file_names and (self.data / file_names[-1]).exists():
                 start = sum(map(len, self.out)) - len(body)
                 written = "".join(self.out)
-                rows = (self.data / said[-1]).read_text(errors="surrogateescape")
+                rows = (self.data / file_names[-1]).read_text(errors="surrogateescape")
                 body = body.replace(":'filename'", "stdin")
                 self.out = [written[:start], body, "\n", rows.rstrip("\n"), "\n\\.\n"]
         self.mark(counted)
@@ -142,13 +142,13 @@ def answers(script, port, folder, database="postgres"):
     text = "".join(script.out).encode(errors="surrogateescape")
     try:
         done = subprocess.run(command, input=text, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=FILE_SECONDS)
-        said = done.stdout
+        output = done.stdout
     except subprocess.TimeoutExpired as late:
-        said = late.stdout or b""
+        output = late.stdout or b""
     found, start = {}, 0
-    said = NO_EFFECT.sub("", said.decode(errors="replace"))
-    for mark in MARK.finditer(said):
-        found[int(mark.group(1))] = Answer(said[start : mark.start()], mark.group(2))
+    output = NO_EFFECT.sub("", output.decode(errors="replace"))
+    for mark in MARK.finditer(output):
+        found[int(mark.group(1))] = Answer(output[start : mark.start()], mark.group(2))
         start = mark.end()
     return found
 

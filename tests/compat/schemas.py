@@ -74,12 +74,12 @@ def run(name, script, server, folder):
     """The answers, the seconds that they took, and the lines of the dump."""
     pgbench.execute(server, f"CREATE DATABASE {name}")
     began = time.monotonic()
-    said = answers(script, server.sql_port(), folder, name)
+    results = answers(script, server.sql_port(), folder, name)
     took = time.monotonic() - began
     command = ["pg_dump", "--schema-only", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", name]
     dump = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace").stdout
     pgbench.execute(server, f"DROP DATABASE {name}")
-    return said, took, collections.Counter(line for line in dump.splitlines() if line and not line.startswith(("--", "\\")))
+    return results, took, collections.Counter(line for line in dump.splitlines() if line and not line.startswith(("--", "\\")))
 
 
 def compare(name, servers, folder, differences):

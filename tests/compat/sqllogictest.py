@@ -133,7 +133,7 @@ def compare(path, ours, theirs, drawn, differences):
     behind = []
     chosen = (record for record in records(path) if record[0][0] != "query" or drawn())
     for (head, sql, expected), result in results(ours, chosen):
-        passed, said = judged(result, head, expected)
+        passed, actual = judged(result, head, expected)
         if passed:
             counts["passed"] += 1
             if head[0] == "statement":
@@ -144,7 +144,7 @@ def compare(path, ours, theirs, drawn, differences):
         behind.clear()
         if judged(theirs.pgconn.exec_(sql.encode()), head, expected)[0]:
             counts["differ"] += 1
-            print(f"==== {path}", sql, "---- FlareDB", said, "---- the file", *expected, sep="\n", file=differences, flush=True)
+            print(f"==== {path}", sql, "---- FlareDB", actual, "---- the file", *expected, sep="\n", file=differences, flush=True)
         else:
             counts["neither"] += 1
     return counts

@@ -122,18 +122,18 @@ class Changers:
                 self.stop.wait(0.05)
                 continue
             kind, regions, verb = picked
-            said, reason = self.cluster.ask(chance.randrange(3), "region", *verb)
+            reply, reason = self.cluster.ask(chance.randrange(3), "region", *verb)
             with self.lock:
                 self.busy -= regions
-                self.done[kind] += said is not None
-                if said is None:
+                self.done[kind] += reply is not None
+                if reply is None:
                     kept = self.refused if "PD refused" in reason else self.failed
                     kept.append(f"{kind}: region {' '.join(map(str, verb))}: {reason}")
 
     def pick(self, chance):
         """Picks a change of idle regions. Returns (kind, region ids, ctl arguments), or None."""
-        said, _ = self.cluster.ask(0, "region", "list", "--table", TABLE)
-        free = [r for r in said or [] if r["id"] not in self.busy and r["leader_store"] and not any(" " in p for p in r["peers"])]
+        regions, _ = self.cluster.ask(0, "region", "list", "--table", TABLE)
+        free = [r for r in regions or [] if r["id"] not in self.busy and r["leader_store"] and not any(" " in p for p in r["peers"])]
         if not free:
             return None
         kind = chance.choice(["move", "move", "transfer", "transfer", "border"])
@@ -145,9 +145,9 @@ class Changers:
         if kind == "transfer":
             target = chance.choice(sorted(stores - {region["leader_store"]}))
             return kind, {region["id"]}, ["transfer-leader", region["id"], target]
-        if len(said) < FEWEST or (len(said) < MOST and chance.random() < 0.5):
+        if len(regions) < FEWEST or (len(regions) < MOST and chance.random() < 0.5):
             return self.split(region)
-        return self.merge(said, region)
+        return self.merge(regions, region)
 
     def split(self, region):
         first, last = self.row(region["start"], 1), self.row(region["end"], ACCOUNTS)
@@ -159,8 +159,8 @@ class Changers:
     def row(self, key, otherwise):
         return int(key[-16:], 16) - 2**63 if key.startswith(self.prefix) and len(key) == len(self.prefix) + 16 else otherwise
 
-    def merge(self, said, region):
-        after = next((r for r in said if r["start"] == region["end"] and r["id"] not in self.busy), None)
+    def merge(self, regions, region):
+        after = next((r for r in regions if r["start"] == region["end"] and r["id"] not in self.busy), None)
         if after is None:
             return None
         return "merge", {region["id"], after["id"]}, ["merge", after["id"], region["id"]]
@@ -190,9 +190,9 @@ def report(cluster, checks, bank, changers):
     wait_for("PD to have nothing to do", 120, lambda: cluster.ctl("operator", "list") == [], every=1)
     ended = collections.Counter((op["rule"], op["state"]) for op in cluster.ctl("operator", "list", "--all"))
     checks.say("       PD's last operators: " + ", ".join(f"{rule} {state} {n}" for (rule, state), n in sorted(ended.items())))
-    said, reason = cluster.ask(0, "region", "verify", "--all")
-    text = f"{len(said)} of them" if said else reason[-500:]
-    checks.holds("all regions verify equal on all their stores", said is not None, text)
+    regions, reason = cluster.ask(0, "region", "verify", "--all")
+    text = f"{len(regions)} of them" if regions else reason[-500:]
+    checks.holds("all regions verify equal on all their stores", regions is not None, text)
 
 
 def main():

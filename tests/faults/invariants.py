@@ -22,10 +22,10 @@ def check_history(folder, checks, name, run):
     except subprocess.TimeoutExpired:
         run.kill()
         code = "none: it did not end"
-    said = (folder / f"{name}.out").read_text().strip().splitlines()
-    detail = said[-1] if code == 0 and said else f"exit code {code}"
+    lines = (folder / f"{name}.out").read_text().strip().splitlines()
+    detail = lines[-1] if code == 0 and lines else f"exit code {code}"
     checks.holds(f"{name}", code == 0, detail)
-    for line in said[: -1 if code == 0 else None][:40]:
+    for line in lines[: -1 if code == 0 else None][:40]:
         checks.say(f"       {line[:300]}")
     if code != 0:
         kept = pathlib.Path(tempfile.mkdtemp(prefix="flaredb-faults-kept-")) / f"{name}.history"
@@ -49,13 +49,13 @@ def check_cluster(cluster, checks):
             for view in ["locks", "transactions"]:
                 for row in session.execute(f"SELECT * FROM flaredb.{view}").fetchmany(20):
                     checks.say(f"       flaredb.{view}: {row}")
-    said, reason = None, ""
+    regions, reason = None, ""
     for _ in range(3):
-        said, reason = cluster.ask(0, "region", "verify", "--all")
-        if said is not None:
+        regions, reason = cluster.ask(0, "region", "verify", "--all")
+        if regions is not None:
             break
         time.sleep(2)
-    checks.holds("all replicas are equal", said is not None, f"{len(said)} regions" if said else reason[-500:])
+    checks.holds("all replicas are equal", regions is not None, f"{len(regions)} regions" if regions else reason[-500:])
     check = subprocess.run(cluster.command(0, "ctl", "check"), capture_output=True, text=True)
     detail = "" if check.returncode == 0 else (check.stderr + check.stdout)[:2000]
     checks.holds("indexes and constraints agree with the rows", check.returncode == 0, detail)

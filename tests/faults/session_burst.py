@@ -88,8 +88,8 @@ def terminate(server, victim):
     began = time.monotonic()
     with pgbench.connect(server) as session:
         value(session, f"SELECT pg_terminate_backend({victim.pgconn.backend_pid})")
-    if "administrator command" not in (said := answer(victim)):
-        raise SystemExit(f"the terminated session got: {said}")
+    if "administrator command" not in (reply := answer(victim)):
+        raise SystemExit(f"the terminated session got: {reply}")
     return time.monotonic() - began
 
 

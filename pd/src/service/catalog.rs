@@ -33,11 +33,11 @@ impl State {
         // A gateway that has no lease from this PD yet may still be using one from the previous PD. So leases from
         // before the fail-over can be ruled out only once every store's gateway has a new one.
         let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
-        let knows_all = has_lease && self.gateways.knows(process.store, self.cluster.store_ids());
-        if knows_all {
+        let all_stores_fenced = has_lease && self.gateways.mark_fenced(process.store, self.cluster.store_ids());
+        if all_stores_fenced {
             self.catalog.end_inherited();
         }
-        knows_all || !over.is_empty()
+        all_stores_fenced || !over.is_empty()
     }
 
     /// Returns whether the SQL gateway on every store has acknowledged catalog `version`. Gateways that start later

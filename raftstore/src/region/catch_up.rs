@@ -135,8 +135,8 @@ impl Replica {
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
-        let still =
-            self.applied.index == self.writes.applying_index && self.writes.held_ready <= self.writes.persisted_ready;
+        let still = self.applied.index == self.write_progress.applying_index
+            && self.write_progress.held_ready <= self.write_progress.persisted_ready;
         let (raft, own_region) = (self.node.raft.hard_state(), &self.region);
         let task = |content: SnapshotMeta, folder, ending: &[ReplicaToDestroy]| {
             let away = |e: &ReplicaToDestroy| MergedSource { region: e.region.id, tombstone: e.tombstone };
@@ -172,7 +172,7 @@ impl Replica {
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
     pub(crate) fn is_quiescent(&self) -> bool {
-        self.applied.index == self.writes.applying_index && !self.snapshots.is_installing()
+        self.applied.index == self.write_progress.applying_index && !self.snapshots.is_installing()
     }
 
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
@@ -197,7 +197,7 @@ impl Replica {
     /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
-            (self.applied, self.writes.applying_index) = (position, position.index);
+            (self.applied, self.write_progress.applying_index) = (position, position.index);
             self.node.advance_apply_to(position.index.0);
         }
     }

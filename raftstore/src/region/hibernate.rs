@@ -80,7 +80,9 @@ impl Replica {
     fn is_idle(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let (last, applied) = (log.last_index(), self.applied.index.0);
-        let settled = log.committed == last && applied == last && self.writes.held_ready <= self.writes.persisted_ready;
+        let settled = log.committed == last
+            && applied == last
+            && self.write_progress.held_ready <= self.write_progress.persisted_ready;
         let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
         let changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
         settled

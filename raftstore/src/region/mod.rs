@@ -100,7 +100,7 @@ pub(crate) struct Replica {
     snapshots: ReplicaSnapshots,
     applied: Position,
     hibernation: Hibernation,
-    writes: PendingWrites,
+    write_progress: PendingWrites,
 }
 
 /// The replica's log writes and apply tasks in flight.
@@ -167,7 +167,7 @@ impl Replica {
             snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
             applied,
             hibernation: Hibernation::default(),
-            writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
+            write_progress: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
             config,
             region,
             peer,
@@ -472,7 +472,7 @@ impl Replica {
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
-        self.writes.persisted_ready = self.writes.persisted_ready.max(number);
+        self.write_progress.persisted_ready = self.write_progress.persisted_ready.max(number);
         self.node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
@@ -622,7 +622,7 @@ impl Replica {
         if let Some(hard_state) = ready.hs() {
             let known_state = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (known_state.term, known_state.vote) {
-                self.writes.vote_ready = number;
+                self.write_progress.vote_ready = number;
             }
             storage.set_hard_state(hard_state.clone());
         }
@@ -641,7 +641,7 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        match self.writes.vote_ready > self.writes.persisted_ready {
+        match self.write_progress.vote_ready > self.write_progress.persisted_ready {
             true => promises.splice(..0, messages).for_each(drop),
             false => out.messages.extend(self.wrap_messages(messages, now)),
         }
@@ -655,13 +655,14 @@ impl Replica {
         }
         let promises = self.wrap_messages(promises, now);
         let committed = ready.take_committed_entries();
-        self.writes.applying_index = committed.last().map_or(self.writes.applying_index, |last| LogIndex(last.index));
+        self.write_progress.applying_index =
+            committed.last().map_or(self.write_progress.applying_index, |last| LogIndex(last.index));
         let committed = self.defer_commit_merge(committed, out);
         out.queue_apply(&self.region, committed);
-        let wait = ready.must_sync() || self.writes.held_ready > self.writes.persisted_ready;
+        let wait = ready.must_sync() || self.write_progress.held_ready > self.write_progress.persisted_ready;
         self.node.advance_append_async(ready);
         if wait {
-            self.writes.held_ready = number;
+            self.write_progress.held_ready = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
             out.messages.extend(promises);

@@ -102,7 +102,7 @@ pub struct SqlListener {
     /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
     pub sql_node: OnceLock<Arc<SqlNode>>,
     config: ListenerConfig,
-    budget: MessageBudget,
+    large_message_memory: MessageBudget,
     session_permits: Arc<Semaphore>,
     login_throttle: Mutex<Throttle>,
     phase: watch::Sender<Phase>,
@@ -151,7 +151,7 @@ impl SqlListener {
     pub fn new(config: ListenerConfig) -> Arc<Self> {
         Arc::new(SqlListener {
             sql_node: OnceLock::new(),
-            budget: MessageBudget::new(config.message_bytes),
+            large_message_memory: MessageBudget::new(config.message_bytes),
             session_permits: Arc::new(Semaphore::new(config.max_connections)),
             login_throttle: Mutex::default(),
             phase: watch::Sender::new(Phase::Serving),
@@ -271,7 +271,7 @@ impl SqlListener {
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
-            let mut wire = MessageStream::new(stream, self.budget.clone());
+            let mut wire = MessageStream::new(stream, self.large_message_memory.clone());
             if !self.serve_client(&mut wire, &caller, &socket).boxed().await {
                 return Ok(());
             }
@@ -286,9 +286,13 @@ impl SqlListener {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
         (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
-        self.serve_client(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller, &socket)
-            .boxed()
-            .await;
+        self.serve_client(
+            &mut MessageStream::new(accepted.stream, self.large_message_memory.clone()),
+            &caller,
+            &socket,
+        )
+        .boxed()
+        .await;
         Ok(())
     }
 

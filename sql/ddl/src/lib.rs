@@ -258,9 +258,10 @@ impl PendingDdl {
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
         protection.columns.retain(|_, acl| !acl.items.is_empty());
         let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
-        self.put_protection(self.catalog.protection_key(object), record);
+        self.stage_owner_and_acls(self.catalog.protection_key(object), record);
     }
-    fn put_protection(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
+    /// Stages the record of an object's owner, ACLs and policies for the commit. `None` deletes it.
+    fn stage_owner_and_acls(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
         let before = self.catalog.protections().get(&key).cloned();
         if before != after {
             Arc::make_mut(&mut self.catalog).put_protection(key, after.clone());

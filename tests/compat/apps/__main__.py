@@ -145,10 +145,10 @@ def main():
             log.touch()
             place = folder / f"server-{name}"
             with Postgres(place, standbys=0) if options.postgres else FlareDB(place, pinned=False, count=1) as server:
-                works, said = outcome(application, server, target, folder / name, log)
+                works, summary = outcome(application, server, target, folder / name, log)
             shutil.rmtree(place)
             good &= works
-            print(f"{name} {application.packages.version(target)}: {said}", flush=True)
+            print(f"{name} {application.packages.version(target)}: {summary}", flush=True)
     if not good:
         raise SystemExit(1)
 

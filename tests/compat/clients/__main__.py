@@ -75,10 +75,10 @@ def steps(name, port, installed):
     with tempfile.TemporaryDirectory(dir=installed) as scratch:
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         done = subprocess.run(command, cwd=scratch, env=environment, text=True, **streams)
-    said, passed = re.subn(r"^PASSED .*\n", "", done.stdout, flags=re.MULTILINE)
-    count = sum(map(int, re.findall(r"^STEPS (\d+)$", said, flags=re.MULTILINE)))
+    output, passed = re.subn(r"^PASSED .*\n", "", done.stdout, flags=re.MULTILINE)
+    count = sum(map(int, re.findall(r"^STEPS (\d+)$", output, flags=re.MULTILINE)))
     held = done.returncode == 0 and 0 < passed == count
-    return passed, count, "" if held else f"{said}exit status {done.returncode}"
+    return passed, count, "" if held else f"{output}exit status {done.returncode}"
 
 
 def run(name, server, servers, installed, options):

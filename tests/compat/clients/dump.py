@@ -164,7 +164,7 @@ class Wrong(Exception):
     """A program failed, or two dumps or answers differ."""
 
 
-def said(program, port, *arguments, script=None):
+def output_of(program, port, *arguments, script=None):
     command = [program, *WHERE, "-p", port, *arguments]
     done = subprocess.run(command, input=script, capture_output=True, text=True)
     if done.returncode != 0:
@@ -173,7 +173,7 @@ def said(program, port, *arguments, script=None):
 
 
 def psql(port, database, script):
-    return said("psql", port, "-d", database, "-X", "-q", "-A", "-v", "ON_ERROR_STOP=1", script=script)
+    return output_of("psql", port, "-d", database, "-X", "-q", "-A", "-v", "ON_ERROR_STOP=1", script=script)
 
 
 def version(program):
@@ -181,7 +181,7 @@ def version(program):
 
 
 def dumped(program, port, database):
-    return OF_ONE_DUMP.sub("", said(program, port, database))
+    return OF_ONE_DUMP.sub("", output_of(program, port, database))
 
 
 def new(port, database, script):

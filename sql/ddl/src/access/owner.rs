@@ -38,7 +38,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
     let public = now.securable_schema(PUBLIC_SCHEMA)?;
     match (before.has_schema(PUBLIC_SCHEMA), now.has_schema(PUBLIC_SCHEMA)) {
         (false, true) => changed.push(public.clone()),
-        (true, false) => pending.put_protection(now.protection_key(&public), None),
+        (true, false) => pending.stage_owner_and_acls(now.protection_key(&public), None),
         _ => {}
     }
     for object in changed {
@@ -86,7 +86,7 @@ fn remove_dropped_acls(pending: &mut PendingDdl) {
         };
         let has_parts = !protection.columns.is_empty();
         if !is_there {
-            pending.put_protection((scope, oid), None);
+            pending.stage_owner_and_acls((scope, oid), None);
         } else if let Some(table) = id_of(oid).and_then(|id| now.by_id(id)).filter(|_| has_parts) {
             let mut protection = Protection::clone(protection);
             protection.columns.retain(|number, _| {

@@ -82,7 +82,7 @@ fn heap_bytes(value: &Value) -> f64 {
 }
 
 /// Converts a value to a number. Timestamps and intervals are converted to microseconds.
-fn to_number(value: &Value) -> Option<f64> {
+fn number_or_microseconds(value: &Value) -> Option<f64> {
     match value {
         Value::Timestamp(time) | Value::TimestampTz(time) => Some(*time as f64),
         Value::Interval(span) => Some((f64::from(span.month) * 30.0 + f64::from(span.day)) * 864e8 + span.time as f64),
@@ -92,22 +92,23 @@ fn to_number(value: &Value) -> Option<f64> {
 }
 
 fn series_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    let step = arguments.get(2).map_or(Some(1.0), to_number)?;
-    let rows = (to_number(arguments.get(1)?)? - to_number(arguments.first()?)?) / step;
+    let step = arguments.get(2).map_or(Some(1.0), number_or_microseconds)?;
+    let rows = (number_or_microseconds(arguments.get(1)?)? - number_or_microseconds(arguments.first()?)?) / step;
     rows.is_finite().then_some(rows * ROW_BYTES)
 }
 
 fn repeat_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    Some(heap_bytes(arguments.first()?) * to_number(arguments.get(1)?)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+    Some(heap_bytes(arguments.first()?) * number_or_microseconds(arguments.get(1)?)?)
+        .filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
 fn pad_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
-    to_number(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
+    number_or_microseconds(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
 fn array_fill_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let [element, Value::Array(dimensions), ..] = arguments else { return None };
-    let elements: f64 = dimensions.values.iter().flatten().filter_map(to_number).product();
+    let elements: f64 = dimensions.values.iter().flatten().filter_map(number_or_microseconds).product();
     (elements < MAX_ELEMENTS).then(|| elements * (size_of::<Value>() as f64 + heap_bytes(element)))
 }
 
@@ -147,8 +148,9 @@ fn replace_size(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
 fn format_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);
-    let given_width =
-        |value: &Value| width(&value.as_str().map(str::to_owned).or(to_number(value).map(|n| n.to_string()))?);
+    let given_width = |value: &Value| {
+        width(&value.as_str().map(str::to_owned).or(number_or_microseconds(value).map(|n| n.to_string()))?)
+    };
     let specifier = |text: &str| {
         let text = text.split(|letter: char| !letter.is_ascii_digit() && !"$-*".contains(letter)).next()?;
         let (position, rest) = text.split_once('$').unwrap_or(("", text));
