@@ -221,6 +221,20 @@ fn significant_mcv_count(counts: &[f64], distinct: f64, null_share: f64, drawn: 
     0
 }
 
+/// Returns the type of the elements that are counted in values of the type `type_oid`. `None` if it has no elements, or
+/// if they cannot be both sorted and hashed.
+pub fn element_type(type_oid: u32) -> Option<u32> {
+    const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
+    match pg::types::below_domains(type_oid, -1).0 {
+        oid::TSVECTOR => Some(oid::TEXT),
+        oid::INT2VECTOR | oid::OIDVECTOR => None,
+        base => {
+            let element = pg::types::row(base).filter(|row| row.category == b'A')?.elem;
+            (pg::keys::is_ordered(element) && !WITHOUT_HASH.contains(&element)).then_some(element)
+        }
+    }
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -251,19 +265,5 @@ pub(super) mod tests {
         assert_eq!(ranked(0..100).distinct(5000.0), 5000.0);
         assert_eq!(ranked((0..100).map(|row| row % 7)).distinct(5000.0), 7.0);
         assert_eq!(ranked([-1, -1]).distinct(2.0), 0.0);
-    }
-}
-
-/// Returns the type of the elements that are counted in values of the type `type_oid`. `None` if it has no elements, or
-/// if they cannot be both sorted and hashed.
-pub fn element_type(type_oid: u32) -> Option<u32> {
-    const WITHOUT_HASH: [u32; 5] = [oid::BIT, oid::VARBIT, oid::MONEY, oid::TSVECTOR, oid::TSQUERY];
-    match pg::types::below_domains(type_oid, -1).0 {
-        oid::TSVECTOR => Some(oid::TEXT),
-        oid::INT2VECTOR | oid::OIDVECTOR => None,
-        base => {
-            let element = pg::types::row(base).filter(|row| row.category == b'A')?.elem;
-            (pg::keys::is_ordered(element) && !WITHOUT_HASH.contains(&element)).then_some(element)
-        }
     }
 }
