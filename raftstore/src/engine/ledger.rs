@@ -29,6 +29,8 @@ use parking_lot::Mutex;
 
 /// The size to which a new ledger is padded, in bytes, so that it can be overwritten on a full disk.
 const RESERVED_BYTES: usize = 16 << 10;
+/// The size of a write that a power failure cannot tear, in bytes.
+const SECTOR_BYTES: usize = 512;
 /// The size of one read of a file whose checksum is computed, in bytes.
 const CHUNK_BYTES: u64 = 256 << 10;
 
@@ -123,6 +125,24 @@ pub struct SyncLedger {
 }
 
 impl SyncLedger {
+    /// Returns the contents of a ledger that lists no file.
+    pub fn empty_contents() -> String {
+        LedgerContents::default().encode()
+    }
+
+    /// Returns whether the ledger at `path` is missing, or damaged in a way that no power failure explains. Lost writes
+    /// in other files would then go unnoticed.
+    pub fn is_lost(path: &Path) -> io::Result<bool> {
+        let bytes = match std::fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(true),
+            bytes => bytes?,
+        };
+        // Only a text that reaches beyond its first sector can be torn, and that sector then has no padding.
+        let is_text = |sector: &[u8]| sector.starts_with(b"state-syncs ") && !sector.ends_with(b"\n\n");
+        let may_be_torn = bytes.len() >= RESERVED_BYTES && is_text(&bytes[..SECTOR_BYTES]);
+        Ok(LedgerContents::decode(&bytes).is_none() && !may_be_torn)
+    }
+
     /// Opens or creates the ledger at `path`. The engines' directories must be beside it.
     ///
     /// A damaged ledger is logged and begun anew, because it holds no data: the engines enter their files again.
@@ -140,6 +160,7 @@ impl SyncLedger {
             SyncLedger { directory, file, contents: contents.unwrap_or_default().into(), is_dirty: true.into() };
         ledger.change(|_| {})?;
         ledger.sync()?;
+        sync_parent(path)?;
         Ok(ledger)
     }
 
@@ -230,6 +251,20 @@ mod tests {
             let mut damaged = text.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
             assert!(LedgerContents::decode(&damaged).is_none_or(|decoded| decoded == contents), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn a_ledger_is_lost_unless_it_is_intact_or_may_be_torn() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("SYNCED");
+        assert!(SyncLedger::is_lost(&path).unwrap());
+        for (file_count, is_lost) in [(2, true), (40, false)] {
+            let files = (0..file_count).map(|number| (format!("log/{number}.raftlog"), (1, 1))).collect();
+            SyncLedger::open(&path).unwrap().change(|contents| contents.files = files).unwrap();
+            assert!(!SyncLedger::is_lost(&path).unwrap());
+            File::options().write(true).open(&path).unwrap().write_all_at(b"7", 12).unwrap();
+            assert_eq!(SyncLedger::is_lost(&path).unwrap(), is_lost);
         }
     }
 

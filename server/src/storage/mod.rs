@@ -82,9 +82,18 @@ impl Storage {
         data_dir.quarantine_if_marked()?;
         // Until the upgrade is finalized, release 0.1 may have run here. It deletes files without telling the ledger.
         if data_dir.version()?.is_some_and(|version| !version.targets(Feature::SyncLedger)) {
-            data_dir.remove_sync_ledger()?;
+            data_dir.reset_sync_ledger()?;
         }
         let path = data_dir.sync_ledger();
+        // Without its ledger a store cannot tell whether it has lost writes, so it must not vote. A single node has no
+        // better copy, and goes on.
+        let has_peers = |identity: StoreIdentity| identity.store_id != 0 && replacement::can_be_replaced(&identity);
+        if quarantine::read_identity(data_dir.path()).is_some_and(has_peers)
+            && SyncLedger::is_lost(&path).with_context(|| format!("{} cannot be read", path.display()))?
+        {
+            let error = EngineError::Corrupt(format!("{} is damaged or missing", path.display()));
+            return Err(StartError::Boot(error.into()).into());
+        }
         let ledger = Arc::new(SyncLedger::open(&path).with_context(|| format!("{} cannot be opened", path.display()))?);
         let damage = Arc::<DamageSlot>::default();
         if let Ok(reason) = std::env::var(KNOWN_DAMAGE) {

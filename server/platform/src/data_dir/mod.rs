@@ -110,10 +110,9 @@ impl DataDir {
     pub fn sync_ledger(&self) -> PathBuf {
         self.path.join(SYNC_LEDGER)
     }
-    /// Deletes the sync ledger, so that the next start accepts whatever the engines can recover.
-    pub fn remove_sync_ledger(&self) -> anyhow::Result<()> {
-        let path = self.sync_ledger();
-        quarantine::remove(&path).with_context(|| format!("{} cannot be deleted", path.display()))
+    /// Empties the sync ledger, so that the next start accepts whatever the engines can recover.
+    pub fn reset_sync_ledger(&self) -> anyhow::Result<()> {
+        replace_file(&self.path, SYNC_LEDGER, raftstore::engine::ledger::SyncLedger::empty_contents().as_bytes())
     }
 }
 

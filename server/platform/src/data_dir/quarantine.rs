@@ -45,7 +45,7 @@ pub fn mark_damaged(directory: &Path, reason: &str) -> anyhow::Result<()> {
 }
 
 /// Removes a file, or a folder with its contents, if it exists.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+fn remove(path: &Path) -> io::Result<()> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         outcome => outcome,

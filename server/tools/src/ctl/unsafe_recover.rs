@@ -150,7 +150,7 @@ fn apply(data_dir: &Path, plan: &Path, yes: bool, output: Output) -> anyhow::Res
     }
     let wall_ms = SystemClock.wall_ms();
     // The plan accepts the loss of synced writes, so the next start must not take that loss for damage.
-    opened.data_dir.remove_sync_ledger()?;
+    opened.data_dir.reset_sync_ledger()?;
     let regions = opened.store.apply(&plan, wall_ms)?;
     let regions: Vec<_> = regions.iter().map(Region::from).collect();
     append_recovery_note(data_dir, &plan, &regions, wall_ms)?;

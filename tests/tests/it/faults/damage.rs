@@ -62,6 +62,15 @@ async fn wait_for_rebuild(node: &Node) {
 
 #[tokio::test]
 async fn a_store_with_a_cut_log_forms_no_quorum_with_an_outdated_one() {
+    restart_with_a_cut_log(false).await;
+}
+
+#[tokio::test]
+async fn a_lost_ledger_hides_no_cut_log() {
+    restart_with_a_cut_log(true).await;
+}
+
+async fn restart_with_a_cut_log(loses_ledger: bool) {
     let mut cluster = Cluster::start_ready(3).await;
     rows(&cluster.nodes()[0].connect().await.expect("a session"), "CREATE TABLE t (id int PRIMARY KEY)").await;
     assert!(cluster.terminate(1).success());
@@ -70,6 +79,9 @@ async fn a_store_with_a_cut_log_forms_no_quorum_with_an_outdated_one() {
     insert(&cluster.nodes()[0], 5..50).await;
     cluster.kill_all(&[0, 2]);
     cut_log(&cluster.nodes()[2], end);
+    if loses_ledger {
+        fs::remove_file(cluster.nodes()[2].data_dir().join("SYNCED")).expect("our own file");
+    }
 
     [1, 2].into_iter().for_each(|index| cluster.start(index));
     wait::until("the node says why it waits", LIMIT, || async {
