@@ -27,3 +27,9 @@ RESET ROLE;
 SELECT tx COLLATE "C" IN ('X', v), (v COLLATE "C", 1) IN (('a', 1), ('c', 1)) FROM t;
 CREATE VIEW collated AS SELECT v COLLATE "C" IN ('X', tx, 'c') AS found FROM t;
 TABLE collated;
+-- A dump names the operator of each field, so that a constraint or index means the same after a restore.
+CREATE TABLE pairs (c citext, n int, CONSTRAINT listed CHECK ((c, n) IN (('al', 1), ('bo', 2))));
+CREATE INDEX some_pairs ON pairs (n) WHERE (c, n) IN (('al', 1), ('bo', 2));
+SET search_path = '';
+SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'listed';
+SELECT pg_get_indexdef('public.some_pairs'::regclass);

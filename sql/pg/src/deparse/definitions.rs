@@ -12,6 +12,7 @@ use rupg_types::Value;
 use crate::{
     Address, AnalyzerCatalog, SessionSnapshot,
     catalog::{session_types, types},
+    compat::rows::stored_in_lists::expand_in_lists,
     deparse::{
         display::{DeparsePreparer, strip_coalesce_markers},
         pretty,
@@ -214,10 +215,8 @@ impl AnalyzerCatalog {
         let (oid, mut names) = (oid_of(table), self.clone());
         let missing_error = || Error::internal(format!("table {table} has gone"));
         let (schema, name) = self.relation(oid).ok_or_else(missing_error)?;
-        names.run_ddl_text(&format!(
-            "ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})",
-            qualified_name(schema, name)
-        ))?;
+        let statement = format!("ALTER TABLE {} ADD CONSTRAINT {NAME} CHECK ({expr})", qualified_name(schema, name));
+        names.run_ddl_text(&expand_in_lists(&statement))?;
         let constraint = names.catalog().constraints_of(oid).find(|constraint| constraint.name == NAME);
         let stored = constraint.and_then(|constraint| constraint.expr.clone()).ok_or_else(missing_error)?;
         names.deparse_expression(&stored, oid, schemas)
@@ -248,7 +247,7 @@ impl AnalyzerCatalog {
             names = names.without(Address::relation(oid))?;
         }
         if found(&names).is_none() {
-            names.run_ddl_text(statement)?;
+            names.run_ddl_text(&expand_in_lists(statement))?;
         }
         let prepared = DeparsePreparer::new(&names, schemas).finish()?;
         let (oid, index) = found(&names).ok_or_else(|| Error::internal(format!("index {name} has not been made")))?;

@@ -5,6 +5,7 @@ use std::{borrow::Cow, ops::Range};
 
 use rupg_sql::nodes::{A_Expr, A_Expr_Kind, Node};
 
+use crate::catalog::aliases;
 use crate::parse::{
     collate::{operand_start, push_expr_children},
     in_lists,
@@ -54,6 +55,8 @@ fn comparisons(list: &A_Expr, tokens: &Tokens<'_>) -> Option<(Range<usize>, Stri
     let (membership, operator, junction) = if excludes { ("NOT IN", "<>", " AND ") } else { ("IN", "=", " OR ") };
     let text = |range: Range<usize>| &tokens.text[tokens.span(range)];
     let (operand, mut end) = (text(first..keyword), keyword + 1 + usize::from(excludes));
+    // A bound text has the markers of its operators behind the keyword.
+    let markers = String::from_iter(aliases::ids(text(keyword..end + 1)).into_iter().map(aliases::marker));
     let (mut terms, mut together) = (Vec::new(), Vec::new());
     for is_single in in_lists::separately_compared_items(list)? {
         let start = end + 1;
@@ -66,7 +69,7 @@ fn comparisons(list: &A_Expr, tokens: &Tokens<'_>) -> Option<(Range<usize>, Stri
     if !together.is_empty() {
         terms.insert(0, format!("({operand}) {membership} ({})", together.join(", ")));
     }
-    Some((tokens.span(first..end + 1), format!(" ({})", terms.join(junction))))
+    Some((tokens.span(first..end + 1), format!(" ({markers}{})", terms.join(junction))))
 }
 
 #[cfg(test)]
