@@ -59,16 +59,28 @@ impl ReferentialAction<'_> {
         if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
     }
 
+    /// Returns the test that the key's column at `position` equals its parameter. As in PostgreSQL, the parent's type
+    /// decides the operator, and no operator of a user can be a better match.
+    fn comparison(self, catalog: &catalog::CatalogSnapshot, position: usize) -> String {
+        let (column, number) = (quoted(&self.child.columns[self.key.columns[position]].name), position + 1);
+        let parent_column = catalog.by_id(self.key.parent).map(|parent| &parent.columns[self.key.referenced[position]]);
+        let base =
+            parent_column.map(|column| column.column_type.pg_type.below_domains()).filter(|base| !base.is_array());
+        let definition = base.and_then(|base| catalog.object(pg::oids::definer_of_type(base.oid())?));
+        let (schema, name) = match definition.filter(|definition| definition.extension.is_some()) {
+            Some(definition) => (quoted(&definition.schema), quoted(&definition.name)),
+            None if base == Some(catalog::types::PgType::Bpchar) => (quoted("pg_catalog"), quoted("bpchar")),
+            None => return format!("{column} OPERATOR(pg_catalog.=) ${number}"),
+        };
+        format!("{column}::{schema}.{name} OPERATOR({schema}.=) ${number}::{schema}.{name}")
+    }
+
     /// Returns the SQL statement that performs the referential action. Its parameters are the old parent key, followed
     /// by the new key for ON UPDATE CASCADE.
     fn to_sql(self, catalog: &catalog::CatalogSnapshot) -> String {
         let ReferentialAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
-        let each = |operator: &str, first: usize| {
-            Vec::from_iter(
-                key.columns.iter().zip(first..).map(|(at, number)| format!("{} {operator} ${number}", name(at))),
-            )
-        };
+
         let all =
             |value: &str| Vec::from_iter(key.set_by(on_delete).iter().map(|at| format!("{} = {value}", name(at))));
         let only = if child.family.partitioned_by.is_some() { "" } else { "ONLY " };
@@ -81,10 +93,13 @@ impl ReferentialAction<'_> {
                 None => test,
             }
         };
-        let children = Vec::from_iter(each("=", 1).into_iter().zip(&key.referenced).map(collated)).join(" AND ");
+        let tests = (0..key.columns.len()).map(|position| self.comparison(catalog, position));
+        let children = Vec::from_iter(tests.zip(&key.referenced).map(collated)).join(" AND ");
         let assignments = match action {
             _ if self.deletes() => return format!("DELETE FROM {table} WHERE {children}"),
-            Action::Cascade => each("=", 1 + key.columns.len()),
+            Action::Cascade => Vec::from_iter(
+                key.columns.iter().zip(1 + key.columns.len()..).map(|(at, number)| format!("{} = ${number}", name(at))),
+            ),
             Action::SetDefault => all("DEFAULT"),
             _ => all("NULL"),
         };
