@@ -58,6 +58,8 @@ def arguments():
     parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18]")
     parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale: divides TPC-C's items and customers")
     parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as in scale")
+    parser.add_argument("--random-node", action="store_true", help="tpcc, scale: each transaction goes through a random node")
+    parser.add_argument("--baseline", metavar="BINARY", help="tpcc: another build of FlareDB, which runs in turns with this one")
     parser.add_argument("--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()

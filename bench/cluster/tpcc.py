@@ -24,21 +24,21 @@ def node_cpu_seconds(system):
     return [cpu_seconds({process.pid}) for process in system.processes] if isinstance(system, FlareDB) else [system.cpu_seconds()]
 
 
-def measure(system, sessions, seconds, seed):
+def measure(system, sessions, seconds, seed, flags):
     """The report of a run, with the CPU seconds of each node as `cpu`."""
     before = node_cpu_seconds(system)
-    result = json.loads(run_verb(system, "run", "--sessions", sessions, "--seconds", seconds, "--seed", seed, "--output", "json"))
+    result = json.loads(run_verb(system, "run", "--sessions", sessions, "--seconds", seconds, "--seed", seed, "--output", "json", *flags))
     return {**result, "cpu": [now - then for now, then in zip(node_cpu_seconds(system), before)]}
 
 
 def in_turns(started, sessions, options):
     """The reports of each system. Every round has another seed, which all systems share."""
-    runs = {system: [] for system in started}
+    runs, flags = {system: [] for system in started}, ["--random-server"] * options.random_node
     for system in started:
-        measure(system, sessions, options.warm_up, 0)
+        measure(system, sessions, options.warm_up, 0, flags)
     for seed in range(1, options.rounds + 1):
         for system in started:
-            runs[system].append(measure(system, sessions, options.seconds, seed))
+            runs[system].append(measure(system, sessions, options.seconds, seed, flags))
     return list(runs.values())
 
 
@@ -57,7 +57,7 @@ def errors(runs):
 
 def latencies(started, results):
     """Prints the mean, the median and the p99 of each transaction and statement: the medians of the rounds."""
-    print(f"\n  {'mean, p50, p99 in ms':<36}", *(f"{system.name:>26}" for system in started), "  p50 ÷ p50" * (len(started) > 1))
+    print(f"\n  {'mean, p50, p99 in ms':<36}", *(f"{system.name:>26}" for system in started), "  p50 ÷ p50" * (len(started) - 1))
     for section in ("transactions", "statements"):
         rows = [[row for run in runs for row in run[section]] for runs in results]
         for name in dict.fromkeys(row["name"] for row in rows[0]):
@@ -69,12 +69,16 @@ def latencies(started, results):
 
 def tpcc(options, report):
     warehouses, sessions = options.warehouses or 4, options.sessions or 12
-    with systems(options, 3) as started:
-        report.head(f"tpcc, {warehouses} warehouses, {sessions} terminals")
+    with systems(options, 3) as started, contextlib.ExitStack() as stack:
+        if options.baseline:
+            started.append(stack.enter_context(flaredb(options.folder / "baseline", 3, name="baseline", binary=options.baseline)))
+        report.head(f"tpcc, {warehouses} warehouses, {sessions} terminals" + ", random nodes" * options.random_node)
         loads = [load(system, warehouses, options, options.split) for system in started]
         results = in_turns(started, sessions, options)
         for name, (ours, *peers) in [("init, s", loads), ("tpmC", map(tpmc, results)), ("CPU of a transaction, ms", map(cpu_ms, results))]:
-            report.line(name, ours, "".join(f"PostgreSQL {round(peer, 2):,}" for peer in peers))
+            report.line(name, ours, "; ".join(f"{system.name} {round(peer, 2):,}" for system, peer in zip(started[1:], peers)))
+        if options.baseline:
+            report.line("tpmC ÷ the baseline's", tpmc(results[0]) / tpmc(results[-1]))
         if not options.only:
             report.at_least("tpmC ÷ PostgreSQL's", tpmc(results[0]) / tpmc(results[1]), 0.6, 1.0)
         for system, runs in zip(started, results):

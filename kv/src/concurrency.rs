@@ -151,6 +151,18 @@ impl ConcurrencyManager {
         self.find_in_flight(range, |lock| lock.sequence < chosen.sequence && lock.commit_ts <= chosen.commit_ts)
     }
 
+    /// Returns the keys in `range` of the in-flight writes that may commit at or below `read_ts`, or `None` if they
+    /// have more than `max_bytes`. Call [`ConcurrencyManager::raise`] first.
+    pub fn keys_in_flight(&self, range: &KeyRange, read_ts: Timestamp, mut max_bytes: usize) -> Option<Vec<Bytes>> {
+        let (locks, mut keys) = (self.locks.lock(), Vec::new());
+        let inside = locks.by_key.range::<Bytes, _>(&range.start..).take_while(|(key, _)| range.contains(key));
+        for (key, _) in inside.filter(|(_, lock)| lock.blocks(read_ts)) {
+            max_bytes = max_bytes.checked_sub(key.len())?;
+            keys.push(key.clone());
+        }
+        Some(keys)
+    }
+
     fn find_in_flight(&self, range: &KeyRange, sought: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
         if range.is_empty() || self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
@@ -299,6 +311,16 @@ mod tests {
 
     fn key(k: &'static str) -> Bytes {
         Bytes::from_static(k.as_bytes())
+    }
+
+    #[test]
+    fn a_barrier_lists_the_keys_of_its_range_that_may_commit_below_it() {
+        let shared = Arc::new(ConcurrencyManager::default());
+        let write = shared.publish(["a", "b", "c", "d"].map(key).to_vec(), Timestamp(10));
+        let list = |ts, max_bytes| shared.keys_in_flight(&KeyRange::new("b", "d"), Timestamp(ts), max_bytes);
+        assert_eq!((list(20, 2), list(20, 1)), (Some(vec![key("b"), key("c")]), None));
+        write.choose_commit_ts(Timestamp(20));
+        assert_eq!((list(20, 2), list(21, 2)), (Some(Vec::new()), Some(vec![key("b"), key("c")])));
     }
 
     #[test]

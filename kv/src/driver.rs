@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use proto::{
-    KeyRange, StoreId, Timestamp,
+    KeyRange, LogIndex, StoreId, Timestamp,
     wire::{
-        CatalogLeaseResponse, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, PlacementRules,
-        RegionStatus, SafePointGrant, ServiceSafePointsRequest, ServiceSafePointsResponse, StoreStatus,
+        CatalogLeaseResponse, FollowerProgress, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus,
+        PlacementRules, RegionStatus, SafePointGrant, ServiceSafePointsRequest, ServiceSafePointsResponse, StoreStatus,
     },
 };
 use raftstore::{MonotonicClock, Target};
@@ -44,8 +44,8 @@ pub struct CachedRead {
     pub target: Target,
     /// The timestamp of the snapshot.
     pub ts: Timestamp,
-    /// Whether the store is to answer as a follower. Otherwise it must lead the region.
-    pub is_follower: bool,
+    /// The index that the store must have applied to answer as a follower. With `None` it must lead the region.
+    pub read_index: Option<LogIndex>,
 }
 
 /// The first rows of a span, and the part of the span that is still to be scanned, if any.
@@ -58,6 +58,10 @@ pub trait Rpc: Send + Sync + 'static {
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError>;
     /// Returns this node's own store, if it has one. It is preferred where any store will do.
     fn local_store(&self) -> Option<StoreId>;
+    /// Describes this node's replica for a read barrier; see `Service::follower_progress`.
+    fn follower_progress(&self, _target: &Target) -> Option<FollowerProgress> {
+        None
+    }
     /// Reads keys from the row cache of this node's store; see `Service::get_cached`.
     fn get_cached(&self, _read: CachedRead, _keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         None

@@ -39,6 +39,7 @@
 //!   its reads have changed, a transaction may still take an earlier position in the serial order (`reorder.rs`).
 //! - **A single read by key** needs no timestamp: the leader returns the newest version, and keeps the read ordered
 //!   with transactions (`newest.rs`).
+//! - **Sequences** are handed out by their key's leader, from a reserve that it commits ahead ([`sequence`]).
 //! - **Bulk loads** fill a range that is not in use yet, such as a new index, without transactions: sorted rows become
 //!   versions at one timestamp, without locks or conflict checks ([`client`], `load.rs`).
 //! - **Lock resolution**: a client that finds a lock checks its primary. It applies the outcome if there is one, and
@@ -67,6 +68,7 @@ pub mod blocks;
 pub mod client;
 pub mod codec;
 mod concurrency;
+pub mod critical_path;
 pub mod deadlock;
 pub mod driver;
 mod error;
@@ -85,18 +87,18 @@ mod packed;
 pub mod planted;
 pub mod row_cache;
 pub mod row_locks;
+pub mod sequence;
 pub mod service;
 mod sorted_run;
 pub mod space;
 pub mod store;
-mod tickets;
 pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace,
-    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, RegionRoute, ReinsertedKey, RoundTrips, RowLock,
-    RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Tickets, Txn,
+    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, ReadBarrier, RegionRoute, ReinsertedKey,
+    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Txn,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,
@@ -112,7 +114,7 @@ pub use proto::wire::RowLockMode;
 /// Monotonic time, with which the SQL layer measures its leases and timeouts.
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
-pub use service::{CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, Service};
+pub use service::{CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, SequenceFlushGuard, Service};
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;

@@ -25,6 +25,12 @@ pub enum Planted {
     /// Injected store bug: the check at commit that row locks are still held always succeeds, even after a leader
     /// change.
     TrustLostRowLocks,
+    /// Injected store bug: a new leader grants row locks while the lock leases of its predecessor may still be valid.
+    SkipGracePeriod,
+    /// Injected store bug: a 1PC or async commit chooses its timestamp after its lock leases have ended.
+    CommitPastLockLease,
+    /// Injected store bug: the commit of a two-phase primary shows its values before it is replicated.
+    ShowUndecidedCommit,
     /// Injected client bug: a commit verifies its row locks before it fetches its timestamp. Another transaction may
     /// lock and read the rows in between.
     CheckLocksBeforeTimestamp,
@@ -85,8 +91,10 @@ pub enum Planted {
     TrustSpeculativeRead,
     /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
     FollowerAfterLoad,
-    /// Injected store bug: a follower's row cache answers at a timestamp that the replica has not caught up with.
-    CachedAboveResolvedTs,
+    /// Injected store bug: a follower answers after a read barrier although it has not applied the read index.
+    ReadBelowReadIndex,
+    /// Injected store bug: the answer to a read barrier does not name the keys of the writes in flight.
+    BarrierOmitsKeysInFlight,
     /// Injected store bug: a leader's row cache answers its own gateway without raising `max_ts`, and without regard
     /// to writes in flight.
     CachedWithoutMaxTs,
@@ -95,6 +103,8 @@ pub enum Planted {
     /// Injected store bug: the change feed's page of a region that was split claims the range from before the split,
     /// so the changes of the new regions are lost.
     FeedIgnoresSplit,
+    /// Injected store bug: a store draws from its reserve of a sequence although another leader has written the key.
+    KeepStaleReserve,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.

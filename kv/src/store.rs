@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use proto::{Batch, Epoch, KeyRange, Region, RegionId, Timestamp, wire::RegionError};
+use proto::{Batch, Epoch, KeyRange, LogIndex, Region, RegionId, StoreId, Timestamp, wire::RegionError};
 use raftstore::{
     ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, StoreHandle, Target,
     engine::{EngineError, Observer, Snapshot, SortedRecords},
@@ -22,6 +22,10 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns the region if this store holds its leader lease now. The engine then has all of the region's
     /// acknowledged writes.
     fn leased(&self, target: &Target) -> Option<Arc<Region>>;
+    /// Returns since when this store has led the region's keys.
+    fn tenure(&self, region: RegionId) -> raftstore::Tenure;
+    /// Postpones the hibernation of a region whose leader lease this store holds, so that the lease is renewed.
+    fn keep_awake(&self, _target: &Target) {}
     /// Registers `observer`, which is notified of every later change to the store's data.
     fn observe(&self, observer: Arc<dyn Observer>);
     /// Returns a current snapshot: at once under the lease, otherwise after a ReadIndex.
@@ -31,8 +35,14 @@ pub trait RegionStore: Send + Sync + 'static {
     /// Returns a snapshot for a follower read at `at`, from this store's replica. Returns `None` unless the replica is
     /// known to have all commits up to `at`.
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot>;
-    /// Returns the region if this store's replica is known to have all commits up to `at` now. Takes no snapshot.
-    fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>>;
+    /// Returns the state and applied index of this store's replica, if it can be read in the target's epoch.
+    fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)>;
+    /// Returns a snapshot of this store's replica, which need not lead, if it has applied `index`.
+    fn applied_snapshot(&self, target: &Target, index: LogIndex) -> Option<RegionSnapshot>;
+    /// Waits until this store's replica has applied `index`, or is removed.
+    async fn wait_applied(&self, region: RegionId, index: LogIndex);
+    /// Sends the delayed entries and the commit index of `regions` to their followers on `store` at once.
+    fn send_commit_index(&self, store: StoreId, regions: Vec<RegionId>);
     /// Returns the regions that this store leads and that are not hibernating.
     fn led_awake(&self) -> Vec<Arc<Region>>;
     /// Allows follower reads at `ts` in `regions`, on each replica that has caught up with this leader's current
@@ -72,11 +82,18 @@ pub trait RegionStore: Send + Sync + 'static {
 
 #[async_trait]
 impl RegionStore for StoreHandle {
+    fn tenure(&self, region: RegionId) -> raftstore::Tenure {
+        StoreHandle::tenure(self, region)
+    }
+
     fn read_failed(&self, region: RegionId) -> bool {
         StoreHandle::read_failed(self, region)
     }
     fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         StoreHandle::leased(self, target)
+    }
+    fn keep_awake(&self, target: &Target) {
+        StoreHandle::keep_awake(self, target);
     }
     fn observe(&self, observer: Arc<dyn Observer>) {
         StoreHandle::observe(self, observer);
@@ -107,8 +124,17 @@ impl RegionStore for StoreHandle {
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         StoreHandle::past_snapshot(self, target, at)
     }
-    fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>> {
-        StoreHandle::past_region(self, target, at)
+    fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
+        StoreHandle::applied(self, target)
+    }
+    fn applied_snapshot(&self, target: &Target, index: LogIndex) -> Option<RegionSnapshot> {
+        StoreHandle::applied_snapshot(self, target, index)
+    }
+    async fn wait_applied(&self, region: RegionId, index: LogIndex) {
+        StoreHandle::wait_applied(self, region, index).await;
+    }
+    fn send_commit_index(&self, store: StoreId, regions: Vec<RegionId>) {
+        StoreHandle::send_commit_index(self, store, regions);
     }
     fn led_awake(&self) -> Vec<Arc<Region>> {
         StoreHandle::led_awake(self)

@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use kv::Clock;
 use proto::{RegionId, StoreId};
-use raftstore::{Instant, ReplicaView, Role, StoreHandle};
+use raftstore::{Instant, ReplicaView, Role, StoreHandle, Target};
+
+use crate::operator_steps::transfer_leadership;
 
 /// The interval between checks for remaining leaderships.
 const POLL: Duration = Duration::from_millis(20);
@@ -12,9 +15,15 @@ const POLL: Duration = Duration::from_millis(20);
 const TRY_NEXT_AFTER: Duration = Duration::from_millis(700);
 
 /// Transfers the leadership of each region that this store leads. Returns when it leads none, or after `limit`.
-pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) {
+pub async fn hand_over(
+    store: &StoreHandle,
+    service: &kv::Service,
+    client: &kv::Client,
+    clock: &dyn Clock,
+    limit: Duration,
+) {
     let until = clock.now() + limit;
-    let mut tried = BTreeMap::new();
+    let (mut tried, mut transfers) = (BTreeMap::new(), FuturesUnordered::new());
     loop {
         let replicas = store.statuses();
         // Skip regions with a single peer, which have no other replica to take over as leader.
@@ -24,14 +33,16 @@ pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) 
         for view in led_regions {
             left += 1;
             if let Some(to) = next_to_try(&mut tried, view, clock.now()) {
-                store.transfer(view.region.id, to);
+                let target = Target { region: view.region.id, epoch: view.region.epoch, term: None };
+                transfers.push(async move { transfer_leadership(store, service, client, &target, to).await });
             }
         }
-        if left == 0 || clock.now() >= until {
+        if (left == 0 && transfers.is_empty()) || clock.now() >= until {
             tracing::info!(store = store.store().0, left, "leaderships are handed over");
             return;
         }
-        clock.sleep(POLL).await;
+        // A failed transfer needs no handling, because its region is still among the led ones.
+        transfers.by_ref().chain(futures::stream::pending()).take_until(clock.sleep(POLL)).count().await;
     }
 }
 

@@ -1,13 +1,16 @@
 //! The transport of the kv service: sends this node's requests to any store, and receives other nodes' requests.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use kv::{CachedPage, CachedRead, Clock, Reply, Rpc, RpcError, Service, StoreScan};
+use kv::{
+    CachedPage, CachedRead, Clock, Reply, Rpc, RpcError, Service, StoreScan,
+    critical_path::{self, PathMark},
+};
 use proto::{
     ClusterId, KeyRange, PROTOCOL_VERSION, RegionId, StoreId,
-    wire::{KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
+    wire::{FollowerProgress, KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
 };
 
 use tracing::Instrument;
@@ -52,11 +55,16 @@ impl KvRpc {
             return region_error_response(RegionError { kind: None, message });
         }
         let counted = RequestSample::of(&request);
+        if let Some(Asked::ReadBarrier(barrier)) = &request.body {
+            self.load.count_barrier(self.clock.now(), StoreId(header.caller_store), barrier);
+        }
         let fragment = match &request.body {
             Some(Asked::Scan(scan)) => scan.fragment.clone(),
             _ => Bytes::new(),
         };
-        let Reply { mut response, chunk } = self.service.call(request).await;
+        let (Reply { mut response, chunk }, round_trips) =
+            critical_path::measure(0, pin!(self.service.call(request))).await;
+        response.sequential_round_trips = round_trips as u32;
         if let (Some(chunk), Some(Body::Scan(page))) = (chunk, &mut response.body) {
             let encoded =
                 self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk, &fragment));
@@ -96,9 +104,8 @@ impl KvRpc {
         if raftstore::trace::is_traced() {
             return None;
         }
-        if read.is_follower {
-            self.load.note_follower_read(read.target.region);
-            return read_cache();
+        if read.read_index.is_some() {
+            return read_cache().inspect(|_| self.load.note_follower_read(read.target.region));
         }
         let (result, counted) = (read_cache()?, RequestSample::of_short_read(read.target.region, key, self.store));
         self.load.count(self.clock.now(), counted, &KvResponse::default(), bytes(&result));
@@ -108,10 +115,12 @@ impl KvRpc {
     async fn call_remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let unreachable = |reason: String| RpcError::Unreachable(store, reason);
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
+        let mark = PathMark::now();
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
             CallError::Unreachable(reason) => unreachable(reason),
             CallError::Lost(reason) => RpcError::Lost(store, reason),
         })?;
+        mark.record(1 + u64::from(response.sequential_round_trips));
         let Some(Body::Scan(page)) = &mut response.body else { return Ok(Reply { response, chunk: None }) };
         let bytes = std::mem::take(&mut page.chunk);
         let chunk = match &self.scan {
@@ -156,6 +165,8 @@ impl Rpc for KvRpc {
         let region = header.region_id;
         if store != self.store {
             header.follower_reads = self.load.take_follower_reads(RegionId(region));
+        } else if header.read_index > 0 {
+            self.load.note_follower_read(RegionId(region));
         }
         let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
@@ -168,6 +179,10 @@ impl Rpc for KvRpc {
     }
     fn local_store(&self) -> Option<StoreId> {
         Some(self.store)
+    }
+    fn follower_progress(&self, target: &raftstore::Target) -> Option<FollowerProgress> {
+        let progress = self.service.follower_progress(target)?;
+        Some(FollowerProgress { reads: self.load.take_follower_reads(target.region), ..progress })
     }
     fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();

@@ -122,7 +122,7 @@ impl RequestSample {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
         let (write, first, is_short) = match body {
             Asked::Get(r) => (false, r.keys.first(), true),
-            Asked::Tickets(r) => (false, Some(&r.key), true),
+            Asked::Sequence(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
             // Only short requests count towards a region's main gateway. A scan is short unless it has pushed-down
             // operators or sets `max_bytes`, as ANALYZE and backups do.
@@ -184,6 +184,16 @@ impl LoadMeter {
             && meter.affinity.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
         {
             self.affinity_changes.lock().insert(request.region);
+        }
+    }
+
+    /// Counts a read barrier as one short read in each region that `gateway` has read since its last request. A barrier
+    /// also names regions that nobody reads, and their leaders should stay where they are.
+    pub fn count_barrier(&self, now: Instant, gateway: StoreId, barrier: &proto::wire::ReadBarrierRequest) {
+        for follower in barrier.followers.iter().filter(|follower| follower.reads > 0) {
+            let read = RequestSample::of_short_read(RegionId(follower.region_id), &Bytes::new(), gateway);
+            let read = RequestSample { sample: None, follower_reads: follower.reads - 1, ..read };
+            self.count(now, read, &KvResponse::default(), 0);
         }
     }
 

@@ -501,7 +501,9 @@ impl Node {
         if let Some(running) = self.running.get() {
             // Set `stopping` first. The next heartbeat reports it to PD, which then moves no leaders to this store.
             self.stopping.store(true, Ordering::Relaxed);
-            drain::hand_over(&running.store, &*self.drivers.clock, limit).await;
+            let _flush_guard = running.kv_rpc.service.flush_sequences(&proto::KeyRange::default()).await;
+            drain::hand_over(&running.store, &running.kv_rpc.service, &running.client, &*self.drivers.clock, limit)
+                .await;
         }
     }
 }

@@ -52,6 +52,7 @@ fn refused(reason: impl Into<String>) -> FailedStep {
 pub struct StepRunner {
     store: StoreHandle,
     service: kv::Service,
+    client: kv::Client,
     warm_up: Arc<WarmUp>,
     engine: Arc<dyn Engine>,
     load: Arc<LoadMeter>,
@@ -78,10 +79,11 @@ impl StepRunner {
     ) -> Arc<StepRunner> {
         let (running, failures) = (Mutex::default(), Mutex::default());
         let (warm_up, ended) =
-            (WarmUp::new(service.clone(), client, clock.clone(), spawn.clone()), watch::Sender::new(0));
+            (WarmUp::new(service.clone(), client.clone(), clock.clone(), spawn.clone()), watch::Sender::new(0));
         Arc::new(StepRunner {
             store,
             service,
+            client,
             warm_up,
             engine,
             load,
@@ -146,6 +148,7 @@ impl StepRunner {
             Some(Kind::Split(split)) => self.split(&target, split).await?,
             Some(Kind::Merge(merge)) => {
                 let into = merge.into.map(Region::try_from).ok_or_else(|| refused("a merge without its target"))?;
+                let _flush_guard = self.service.flush_sequences(&self.region(&target)?.range).await;
                 self.store.merge(&target, &into.map_err(|e| refused(e.to_string()))?).await?;
             }
             None => return Err(refused("a step of a kind that this version does not know")),
@@ -173,7 +176,8 @@ impl StepRunner {
             true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?),
             false => None,
         };
-        self.store.transfer_leader(target, to).await?;
+        let _flush_guard = self.service.flush_sequences(&region.range).await;
+        transfer_leadership(&self.store, &self.service, &self.client, target, to).await?;
         self.warm_up.begin(operator, &region, to);
         Ok(())
     }
@@ -193,11 +197,13 @@ impl StepRunner {
         }
         let new = keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids));
         let term = || self.store.status(region.id).map(|status| status.view.term);
+        // Another store may win the first election of a new region.
+        let _flush_guard = self.service.flush_sequences(&region.range).await;
         let before = term();
         let parts = self.store.split(target, new.collect()).await?;
         if let Some(term) = term().filter(|after| Some(*after) == before) {
             for child in parts.iter().filter(|part| part.id != region.id) {
-                self.service.region_split(kv::row_locks::LockScope { region: region.id, term }, child.id);
+                self.service.region_split(&region, term, child);
             }
         }
         Ok(())
@@ -211,6 +217,26 @@ impl StepRunner {
         }
         Ok(outliner.outline.cuts(region.range.clone(), cuts + 1))
     }
+}
+
+/// Transfers a region's leadership, and tells the new leader when it may grant row locks.
+pub(crate) async fn transfer_leadership(
+    store: &StoreHandle,
+    service: &kv::Service,
+    client: &kv::Client,
+    target: &Target,
+    to: StoreId,
+) -> Result<(), AdminError> {
+    let view = store.status(target.region).map(|status| status.view);
+    let view = view.filter(|view| {
+        view.role == raftstore::Role::Leader && view.region.epoch == target.epoch && to != store.store()
+    });
+    let leadership = view.map(|view| (service.grace_period_end(&view.region, view.term), view));
+    store.transfer_leader(target, to).await?;
+    if let Some((grace_period_end, view)) = leadership {
+        client.hand_over_lock_leases(to, service.lock_lease_handover(&view.region, view.term, grace_period_end)).await;
+    }
+    Ok(())
 }
 
 fn new_region(start: Bytes, ids: NewRegionIds) -> NewRegion {

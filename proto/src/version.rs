@@ -52,6 +52,8 @@ pub enum Feature {
     SyncLedger,
     /// Votes of replicas that wait for their first snapshot. An older build would forget such a vote.
     VoteWithoutData,
+    /// Requests that save round trips between nodes: read barriers, leases of row locks and draws from sequences.
+    FewRoundTrips,
 }
 
 impl Feature {
@@ -70,6 +72,7 @@ impl Feature {
             | Feature::SystemDefaults
             | Feature::SyncLedger
             | Feature::VoteWithoutData
+            | Feature::FewRoundTrips
             | Feature::LogicalReplication => 3,
         }
     }
@@ -88,6 +91,7 @@ impl Feature {
             Feature::ExtensionTypes => "a type of this extension",
             Feature::SyncLedger => "the sync ledger",
             Feature::VoteWithoutData => "a vote of a replica without data",
+            Feature::FewRoundTrips => "a request that saves round trips",
             Feature::RowVersions => "the system column xmin",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",

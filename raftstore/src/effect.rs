@@ -72,6 +72,8 @@ pub enum Event {
     /// Advances the resolved timestamp of these regions, for follower reads. The caller promises that no later proposal
     /// is visible at this timestamp; see [`crate::region::resolved_ts`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),
+    /// A read on this other store waits for the committed entries of these regions.
+    SendCommitIndex(StoreId, Vec<RegionId>),
 }
 
 /// A request to replicate a batch of operations.

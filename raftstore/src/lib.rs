@@ -61,7 +61,7 @@ pub use apply::Applier;
 pub use clock::{Instant, MonotonicClock};
 pub use config::{Limits, LogBounds, Planted, StoreConfig};
 pub use effect::{Effects, Event};
-pub use handle::{Leadership, ReplicaStatus, StoreHandle, together, wake_together};
+pub use handle::{Leadership, ReplicaStatus, StoreHandle, Tenure, together, wake_together};
 pub use metrics::Metrics;
 pub use region::{
     ReplicaView, Role,

@@ -1,7 +1,7 @@
 """Workloads with history checks under kill -9, pauses, partitions, failed links and disk faults.
 
     ./dev faults chaos [--seconds 300] [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill]
-                       [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--seed N] [--dir DIR]
+                       [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--round-trip MS] [--seed N] [--dir DIR]
 
 All workloads run at once against all three nodes, while faults are injected one at a time. Some outlast every timeout, and
 the throughput must then keep a floor from their 10th second on. Each check prints PASS or MISSED,
@@ -50,6 +50,7 @@ def arguments():
     parser.add_argument("--isolation", help="the isolation level of all workloads; without it each runs at its usual level")
     parser.add_argument("--rate", type=int, default=0, help="transactions a second of each workload; 0: no limit")
     parser.add_argument("--long", type=float, default=0.25, help="the part of the faults that outlast every timeout")
+    parser.add_argument("--round-trip", type=float, default=0, metavar="MS", help="a constant delay of each round trip between nodes")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     parser.add_argument("--faults", help="what happens, separated by commas", default=",".join(FAULTS))
@@ -69,6 +70,7 @@ def main():
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir)))
         cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
+        cluster.add_latency(options.round_trip)
         runs = {name: start(cluster, folder, name, options) for name in options.only}
         throughput = Throughput([folder / f"{name}.history" for name in runs], SESSIONS, 3)
         happened = faults(cluster, throughput, options, checks)

@@ -61,8 +61,7 @@ def cut_off(cluster, postgres, checks, role, table):
         time.sleep(RESTART_SECONDS)
         node = node_of(cluster, f"application_name = '{table}'")
         others = [n for n in range(3) if n != node]
-        cluster.leader = cluster.store(node if is_pd else others[0])
-        cluster.lead(1)
+        cluster.lead(1, cluster.store(node if is_pd else others[0]))
         with connect(cluster.sql[others[0]]) as session:
             pair = (session, postgres) if role == "sender" else (postgres, session)
             longest_lag(*pair, table, 2)

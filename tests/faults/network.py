@@ -27,6 +27,8 @@ class ProxiedCluster(FlareDB):
         self.links = {}
         # For each slow or lossy link, a function that draws the delay of the next bytes.
         self.delays = {}
+        # The seconds that all bytes between nodes are under way.
+        self.latency = 0
         for n in range(len(self.grpc)):
             asyncio.run_coroutine_threadsafe(self.serve(n), self.loop).result()
         return list(self.proxies)
@@ -42,6 +44,10 @@ class ProxiedCluster(FlareDB):
         self.heal()
         super().__exit__(*stack)
         self.loop.call_soon_threadsafe(self.loop.stop)
+
+    def add_latency(self, round_trip_ms):
+        """Lengthens each round trip between nodes for good, without limiting throughput. Timers add up to 1 ms each way."""
+        self.latency += round_trip_ms / 2000
 
     def cut(self, *links):
         """Holds back all bytes on these (sender, receiver) links until `heal`, as a partition does to TCP."""
@@ -85,16 +91,24 @@ class ProxiedCluster(FlareDB):
         await asyncio.gather(*ways, return_exceptions=True)
 
     async def pump(self, reader, writer, sender, receiver):
+        is_between_nodes = sender is not None and receiver is not None
+
+        def deliver(action, *arguments):
+            if self.latency and is_between_nodes:
+                self.loop.call_later(self.latency, lambda: writer.is_closing() or action(*arguments))
+            else:
+                action(*arguments)
+
         try:
             while chunk := await reader.read(CHUNK_BYTES):
-                if sender is not None and receiver is not None:
+                if is_between_nodes:
                     await self.link(sender, receiver).wait()
                 if delay := self.delays.get((sender, receiver)):
                     await asyncio.sleep(delay())
-                writer.write(chunk)
+                deliver(writer.write, chunk)
                 await writer.drain()
         finally:
-            writer.close()
+            deliver(writer.close)
 
     def owner(self, *ports):
         """The number of the node that owns the socket with this local and remote port, or None."""

@@ -65,11 +65,11 @@ class FlareDB:
         self.ctl("cluster", "wait-ready", "--timeout", str(READY_SECONDS))
         if self.pinned:
             # The clients' node leads all regions, like PostgreSQL's single primary.
-            self.leader = self.store(0)
+            leader = self.store(0)
             # Without schedulers the leaders stay on that node.
             self.switch("disable", *SCHEDULERS)
             for region in self.ctl("region", "list"):
-                self.lead(region["id"])
+                self.lead(region["id"], leader)
         return self
 
     def reached_at(self):
@@ -110,12 +110,12 @@ class FlareDB:
             time.sleep(0.1)
         raise SystemExit(f"FlareDB: node {n + 1} did not join within {READY_SECONDS} s")
 
-    def lead(self, region):
-        """Transfers a region's leadership to the first node. Retries, because PD moves with region 1 and must then relearn all leaders."""
+    def lead(self, region, store):
+        """Transfers a region's leadership to a store. Retries, because PD moves with region 1 and must then relearn all leaders."""
         end = time.monotonic() + READY_SECONDS
         while True:
             try:
-                return self.ctl("region", "transfer-leader", str(region), str(self.leader))
+                return self.ctl("region", "transfer-leader", str(region), str(store))
             except SystemExit:
                 if time.monotonic() > end:
                     raise
@@ -153,9 +153,9 @@ class FlareDB:
     def ctl(self, *verb):
         reasons = []
         for n in range(len(self.grpc)):
-            said, reason = self.ask(n, *verb)
-            if said is not None:
-                return said
+            output, reason = self.ask(n, *verb)
+            if output is not None:
+                return output
             reasons.append(reason)
         raise SystemExit(f"FlareDB: ctl {' '.join(map(str, verb))}: {'; '.join(reasons)}")
 

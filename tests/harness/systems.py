@@ -17,9 +17,9 @@ LOST_LEASE = "the catalog lease ran out"
 
 
 @contextlib.contextmanager
-def flaredb(folder, nodes, flags=()):
+def flaredb(folder, nodes, flags=(), name="FlareDB", binary=None):
     """A cluster with default placement. It is stopped with SIGKILL, because a hung node may ignore SIGTERM."""
-    cluster = FlareDB(folder, flags, pinned=False, count=nodes)
+    cluster = FlareDB(folder, flags, pinned=False, name=name, binary=binary, count=nodes)
     try:
         yield cluster.__enter__()
     finally:

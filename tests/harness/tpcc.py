@@ -10,15 +10,15 @@ from tests.harness.systems import gateway_ports
 ITEMS, CUSTOMERS = 100_000, 3_000
 
 
-def workload_command(system, *words):
-    """`flaredb workload` through all nodes of a system. FLAREDB_WORKLOAD_BIN names another build than the servers' for it."""
+def workload_command(system, *words, ports=None):
+    """`flaredb workload` through `ports`, or all nodes of a system. FLAREDB_WORKLOAD_BIN names another build than the servers' for it."""
     binary = os.environ.get("FLAREDB_WORKLOAD_BIN") or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb"
-    ports = gateway_ports(system, len(system.sql) if isinstance(system, FlareDB) else 1)
+    ports = ports or gateway_ports(system, len(system.sql) if isinstance(system, FlareDB) else 1)
     return [binary, "workload", *map(str, words), "--dsn", ",".join(f"127.0.0.1:{port}" for port in ports)]
 
 
-def run_verb(system, *words):
-    done = subprocess.run(workload_command(system, "tpcc", *words), capture_output=True, text=True)
+def run_verb(system, *words, ports=None):
+    done = subprocess.run(workload_command(system, "tpcc", *words, ports=ports), capture_output=True, text=True)
     if done.returncode != 0:
         raise SystemExit(f"{system.name}: workload tpcc {words[0]} failed:\n{done.stdout[-1000:]}{done.stderr[-2000:]}")
     return done.stdout

@@ -549,6 +549,11 @@ pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
 
+/// Sets the timestamp of the write conflict check to `ts` for the mutations that would use the start timestamp.
+pub(crate) fn set_default_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
+    mutations.iter_mut().filter(|mutation| mutation.seen_ts == 0).for_each(|mutation| mutation.seen_ts = ts.0);
+}
+
 fn undo_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
     key.len() + old.map_or(0, BufferedWrite::bytes)
 }

@@ -27,11 +27,11 @@ mod reinsert;
 mod retry;
 mod round_trips;
 mod route;
+mod sequence;
 pub(crate) mod serializable;
 mod service_safe_points;
 mod size;
 mod statement;
-mod tickets;
 mod txn;
 mod undo_marks;
 
@@ -55,6 +55,7 @@ use backoff::Jitter;
 use region_map::RegionMap;
 
 pub use self::locks::row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowStatus};
+pub use self::read::barrier::ReadBarrier;
 pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
@@ -64,7 +65,6 @@ pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
 pub use statement::OwnChange;
-pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
 /// How long after the start of a commit the client may still ask whether it has succeeded. Later, the outcome is
@@ -132,6 +132,13 @@ impl Default for ClientConfig {
 /// the store uses this count to order a commit after them (`newest.rs`).
 type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
+/// What the stores have last reported in their responses, for use in prewrites.
+#[derive(Default)]
+struct StoreReports {
+    newest_reads: Mutex<Arc<StoreReadCounts>>,
+    clocks: Mutex<locks::lock_leases::StoreClocks>,
+}
+
 /// Runs transactions. Cheap to clone; clones share the region map.
 #[derive(Clone)]
 pub struct Client {
@@ -152,11 +159,11 @@ struct Inner {
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent_ts: Mutex<(Timestamp, Instant)>,
-    /// For each store, its last reported count of latest-version reads. Prewrites send the count back (`newest.rs`).
-    newest_reads: Mutex<Arc<StoreReadCounts>>,
+    store_reports: StoreReports,
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
     hot_rows: HotRows,
+
     jobs: Arc<JobScheduler>,
     config: ClientConfig,
 }
@@ -188,7 +195,7 @@ impl Client {
     ) -> Self {
         let jitter = Jitter::new(config.seed);
         let (regions, lock_heartbeat, in_use) = (RwLock::default(), LockHeartbeat::default(), Arc::default());
-        let (conflicts, recent, newest_reads, stores) = Default::default();
+        let (conflicts, recent, store_reports, stores) = Default::default();
         let inner = Inner {
             jobs: JobScheduler::new(Arc::clone(&clock)),
             rpc,
@@ -201,9 +208,10 @@ impl Client {
             in_use,
             conflicts,
             recent_ts: recent,
-            newest_reads,
+            store_reports,
             stores,
             hot_rows: HotRows::default(),
+
             config,
         };
         Client { inner: Arc::new(inner), trips: None }
@@ -229,6 +237,18 @@ impl Client {
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
+    }
+
+    /// Like [`Client::begin`], but does not wait for a remote PD if a prefetched timestamp can identify the transaction.
+    /// The snapshot is then fetched in the background, while the caller sends its lock requests. Only for READ
+    /// COMMITTED, because [`Txn::first_snapshot`] is older than that snapshot.
+    pub async fn begin_without_waiting(&self) -> Result<Txn, Error> {
+        let pd = &self.inner.pd;
+        let Some(start_ts) = pd.is_remote().then(|| pd.spare_timestamp()).flatten() else { return self.begin().await };
+        let mut txn = Txn::new(self.clone(), start_ts, self.store_read_counts());
+        txn.snapshot = read::snapshot::LazyReadTs::prefetch(self);
+        txn.inner.state.lock().start_snapshot = Some(txn.snapshot.clone());
+        Ok(txn)
     }
 
     /// Begins a serializable transaction with a current snapshot. If it commits, it appears to happen at one instant
@@ -283,6 +303,11 @@ impl Client {
         }
     }
 
+    /// Returns whether the cached route of `key` leads to another node's store.
+    pub fn is_remote(&self, key: &[u8]) -> bool {
+        self.inner.regions.read().locate(key).is_some_and(|route| Some(route.store) != self.inner.rpc.local_store())
+    }
+
     /// The oldest timestamp that a transaction of this client reads or writes at.
     pub fn oldest_snapshot(&self) -> Option<Timestamp> {
         self.inner.in_use.oldest().filter(|_| !self.has_planted_bug(Planted::GcUnderReader))
@@ -296,7 +321,7 @@ impl Client {
     /// Returns how many latest-version reads each store has reported. The prewrites carry these counts, so that a store
     /// can order the commit after newer reads (`newest.rs`). Call this before fetching the commit's timestamp from PD.
     pub(crate) fn store_read_counts(&self) -> Arc<StoreReadCounts> {
-        self.inner.newest_reads.lock().clone()
+        self.inner.store_reports.newest_reads.lock().clone()
     }
 
     /// Returns a timestamp above every one that PD issued before the call.

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proto::{
-    Region, StoreId, Term,
+    KeyRange, Region, StoreId, Term,
     region::PeerRole,
     wire::{RegionError, region_error::Kind},
 };
@@ -116,6 +116,14 @@ impl RegionMap {
         let upper = &entry.region.range.end;
         let holds = upper.is_empty() || (!end.is_empty() && upper.as_ref() >= end);
         if holds { entry.route() } else { None }
+    }
+
+    /// Returns the cached regions that overlap `range`, in key order.
+    pub fn routes_in(&self, range: &KeyRange) -> impl Iterator<Item = Route> {
+        let later =
+            self.by_start.range::<Bytes, _>((std::ops::Bound::Excluded(&range.start), std::ops::Bound::Unbounded));
+        let inside = later.take_while(move |(start, _)| range.contains(start));
+        self.locate(&range.start).into_iter().chain(inside.filter_map(|(_, entry)| entry.route()))
     }
 
     /// Inserts a region and removes the entries that it overlaps, unless one of them has a newer epoch. `leader`, if

@@ -156,7 +156,6 @@ impl Client {
             region_id: route.region.id.0,
             epoch: Some(route.region.epoch.into()),
             any_replica: from == ReadSource::Nearest,
-            resolves: from == ReadSource::Repeated && self.local_follower(route).is_some(),
             ..RequestHeader::default()
         };
         KvRequest { header: Some(header), body: Some(body) }
@@ -187,6 +186,7 @@ impl Client {
                     if let Some(newest_reads) = reply.response.newest_reads.take() {
                         self.record_read_count(route.store, newest_reads);
                     }
+                    self.record_store_time(route.store, &reply);
                     if !route.known_leader && !reply.response.of_the_past {
                         self.inner.regions.write().on_answer(route);
                     }
@@ -206,8 +206,14 @@ impl Client {
         }
     }
 
+    pub(super) fn record_store_time(&self, store: StoreId, reply: &Reply) {
+        if let Some(reading) = reply.response.store_time {
+            self.inner.store_reports.clocks.lock().record(store, reading, self.inner.clock.now());
+        }
+    }
+
     fn record_read_count(&self, store: StoreId, newest_reads: NewestReads) {
-        let mut known_reads = self.inner.newest_reads.lock();
+        let mut known_reads = self.inner.store_reports.newest_reads.lock();
         if known_reads.get(&store) != Some(&newest_reads) {
             Arc::make_mut(&mut known_reads).insert(store, newest_reads);
         }

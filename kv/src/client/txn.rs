@@ -11,12 +11,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+
 use parking_lot::{Mutex, MutexGuard};
-use proto::{
-    KeyRange, StoreId, Timestamp,
-    wire::{Mutation, RowLockMode, RowLockPlace},
-};
+use proto::{KeyRange, StoreId, Timestamp};
 use raftstore::Instant;
 
 use super::{
@@ -24,16 +21,13 @@ use super::{
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST},
     commit::{
-        self, CommitJob, SerializableReads,
         speculation::SpeculativeRead,
         spill::{SpillReadView, SpillState},
     },
-    locks::{
-        held_locks::{Downgrade, HeldRowLocks, LockToVerify},
-        row_locks::LockRelease,
-    },
+    locks::{held_locks::HeldRowLocks, row_locks::LockRelease},
     read::{
         PointReadOptions,
+        barrier::ReadBarrier,
         follower_read::ReadSource,
         scan::{Scan, ScanOptions},
         snapshot::LazyReadTs,
@@ -43,11 +37,7 @@ use super::{
     serializable::tracked_reads::TrackedReads,
     undo_marks::UndoMark,
 };
-use crate::{Error, planted::Planted};
-
-/// A transaction uses two-phase commit if it has more than this many KEY SHARE locks on rows that it has not written.
-/// Trying 1PC or async commit first could mean verifying all these locks twice.
-const MAX_EARLY_PROOFS: usize = 64;
+use crate::Error;
 
 /// The source of a commit timestamp's lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,8 +133,8 @@ pub struct Txn {
     pub(crate) trips: Option<RoundTrips>,
     /// If set, reads use this timestamp instead of the transaction's snapshot. Needed for bulk-loaded keys.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
-    /// Whether many small reads are expected at this snapshot; see [`Txn::repeating`].
-    pub(crate) is_repeating: bool,
+    /// Lets this node's replicas answer the reads of one statement; see [`Txn::expect_reads`].
+    pub(crate) barrier: Option<ReadBarrier>,
 }
 
 pub(crate) struct Inner {
@@ -157,7 +147,7 @@ pub(crate) struct Inner {
     writer_id: AtomicU64,
     /// The number of results of [`Txn::new_writer_id`] so far.
     writer_count: AtomicU64,
-    store_read_counts: Arc<StoreReadCounts>,
+    pub(super) store_read_counts: Arc<StoreReadCounts>,
     pub(crate) started_at: Instant,
     read_only: bool,
     pub(super) read_source: ReadSource,
@@ -192,8 +182,11 @@ pub(crate) struct State {
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted_keys: Reinsertions,
     pub(crate) speculative_read: Option<SpeculativeRead>,
+    /// The snapshot of [`Client::begin_without_waiting`]. It takes the place of the start timestamp in conflict checks,
+    /// and as the lower bound of the commit timestamp.
+    pub(crate) start_snapshot: Option<LazyReadTs>,
     /// The background release of the row locks, started when the transaction ended.
-    release: Option<LockRelease>,
+    pub(super) release: Option<LockRelease>,
     pub(crate) has_ended: bool,
 }
 
@@ -306,7 +299,7 @@ impl Txn {
             reads_newest: true,
             trips: None,
             substitute: None,
-            is_repeating: false,
+            barrier: None,
         }
     }
 
@@ -382,7 +375,7 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        Txn { snapshot: LazyReadTs::deferred(), is_repeating: false, ..self.clone() }
+        Txn { snapshot: LazyReadTs::deferred(), barrier: None, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
@@ -461,8 +454,9 @@ impl Txn {
         }
     }
 
-    pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions {
-        PointReadOptions { ts, source: self.read_source(), own: self.own_writes() }
+    pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions<'_> {
+        let barrier = self.usable_barrier(&self.inner.state.lock()).filter(|_| self.read_ts_taken() == Some(ts));
+        PointReadOptions { ts, source: self.inner.read_source, barrier, own: self.own_writes() }
     }
 
     /// The values of several keys, in the order asked; regions are asked in parallel.
@@ -697,170 +691,6 @@ impl Txn {
     pub fn write_bytes(&self) -> usize {
         self.inner.state.lock().buffer.bytes()
     }
-
-    /// Commits the writes atomically and durably. Returns the commit timestamp, or the start timestamp if there are no
-    /// writes. The transaction has ended, whatever the result.
-    pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
-        if self.has_spilled() {
-            self.spill().await?;
-        }
-        let (mut mutations, locks, guarded, tracked, spilled, speculative) = {
-            let mut state = self.inner.state.lock();
-            if std::mem::replace(&mut state.has_ended, true) {
-                return Err(Error::Aborted);
-            }
-            let reads = state.reads.take();
-            let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded_keys));
-            (state.buffer.take(), locks, guarded, reads, state.spill_state.take(), state.speculative_read.clone())
-        };
-        if let Some(read) = speculative {
-            // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
-            // all. Writes that it has already sent to the stores count as locks.
-            if spilled.is_some() || !locks.is_empty() {
-                drop(RowLockGuard { txn: self, locks });
-                return Err(Error::Conflict { key: read.key });
-            }
-            read.attach(&mut mutations)?;
-            let committed = self.commit_writes(mutations, Vec::new(), false, (None, read.commit_ts), options).await;
-            let client = &self.inner.client.inner;
-            return committed.inspect_err(|_| client.hot_rows.insert(&read.key, client.clock.now()));
-        }
-        if let Some(spilled) = spilled {
-            let ending = RowLockGuard { txn: self, locks };
-            let (_, proven) = ending.prepare_mutations(mutations, &guarded);
-            return self.commit_spilled(&spilled, proven, tracked, options).await;
-        }
-        if locks.is_empty() && guarded.is_empty() {
-            return match mutations.is_empty() {
-                true => Ok(self.inner.start_ts),
-                false => self.commit_writes(mutations, Vec::new(), false, (tracked, Timestamp::ZERO), options).await,
-            };
-        }
-        // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
-        let mut ending = RowLockGuard { txn: self, locks };
-        let (mutations, proven) = ending.prepare_mutations(mutations, &guarded);
-        // `shares_keys` is true if all locked but unwritten rows have only KEY SHARE locks, as foreign key checks take.
-        let shares_keys =
-            proven.iter().all(|proof| ending.locks.commit_ts_if_held_in(&proof.key, RowLockMode::Share).is_none());
-        let client = &self.inner.client;
-        if mutations.is_empty() {
-            if let Some(tracked) = tracked {
-                tracked.add_locked(ending.locks.locked_keys());
-            }
-            Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline())).await?;
-            ending.release().await;
-            return Ok(self.inner.start_ts);
-        }
-        let reads = (tracked, ending.locks.max_locked_commit_ts());
-        let committed = self.commit_writes(mutations, proven.clone(), shares_keys, reads, options).await;
-        if committed.is_ok() {
-            // The stores release the row locks of written rows when they apply the writes. Only the others are left to
-            // release.
-            ending.locks.retain(&proven);
-            // Wait for the release, unless only KEY SHARE locks are left. Those rarely block anyone, so save the round
-            // trip.
-            if !shares_keys {
-                ending.release().await;
-            }
-        }
-        committed
-    }
-
-    fn commit_writes(
-        &self,
-        mut mutations: Vec<Mutation>,
-        proven: Vec<LockToVerify>,
-        shares_keys: bool,
-        (tracked, newest): (Option<Box<TrackedReads>>, Timestamp),
-        options: CommitOptions,
-    ) -> BoxFuture<'_, Result<Timestamp, Error>> {
-        Box::pin(async move {
-            let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
-            let reads = SerializableReads::new(self, tracked, &mutations, &proven);
-            // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
-            // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
-            // holders.
-            let renewed = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
-                || mutations.iter().any(|write| write.guard.is_some());
-            // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
-            // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
-            // commit.
-            let followed = newest > start_ts;
-            let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
-            if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
-                let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
-                return Box::pin(commit::run(CommitJob { leader_takes_floor: true, ..job })).await;
-            }
-            let (known_reads, floor) = match needs_pd {
-                true => (client.store_read_counts(), client.timestamp().await?),
-                false => (self.inner.store_read_counts.clone(), start_ts),
-            };
-            let fresh = (floor > start_ts && floor > newest).then_some(floor);
-            let reads = SerializableReads { fresh_ts: fresh, max_locked_commit_ts: newest, ..reads };
-            let floor = floor.max(newest);
-            buffer::set_covered_check_ts(&mut mutations, floor);
-            let only_above_floor =
-                shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // With `only_above_floor`, the commit uses exactly `floor` + 1 and does not verify its row locks
-            // afterwards. So they must still have been held after PD issued `floor`. If `floor` is later than
-            // `start_ts`, ask the stores.
-            if only_above_floor && floor > start_ts {
-                Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
-            }
-            let job = self.commit_job(mutations, proven, reads, floor, options);
-            Box::pin(commit::run(CommitJob { only_above_floor, known_reads, ..job })).await
-        })
-    }
-
-    /// Builds the parameters of an ordinary commit, with `floor` as the lower bound of its timestamp. Callers override
-    /// single fields of the result for special cases.
-    pub(super) fn commit_job(
-        &self,
-        mutations: Vec<Mutation>,
-        proven: Vec<LockToVerify>,
-        reads: SerializableReads,
-        floor: Timestamp,
-        options: CommitOptions,
-    ) -> CommitJob {
-        let client = self.inner.client.clone();
-        CommitJob {
-            ttl: client.inner.config.lock_ttl_for(mutations.len())
-                + client.inner.clock.now().since(self.inner.started_at),
-            client,
-            start_ts: self.inner.start_ts,
-            commit_ts_floor: floor,
-            max_commit_ts: options.max_commit_ts,
-            mutations,
-            locks_to_verify: proven,
-            only_above_floor: false,
-            leader_takes_floor: false,
-            reads,
-            known_reads: self.inner.store_read_counts.clone(),
-            spilled: false,
-        }
-    }
-
-    /// Discards the writes and releases the row locks. Spilled writes are rolled back in the background.
-    pub fn rollback(&self) {
-        let locks = {
-            let mut state = self.inner.state.lock();
-            state.has_ended = true;
-            if let Some(reads) = state.reads.take() {
-                reads.unregister(None);
-            }
-            state.spill_state = None;
-            state.buffer.take();
-            std::mem::take(&mut state.locks)
-        };
-        if !locks.is_empty() {
-            drop(RowLockGuard { txn: self, locks });
-        }
-    }
-
-    /// Returns a future of the row lock release that a rollback or a failed commit has started.
-    pub fn lock_release(&self) -> Option<LockRelease> {
-        self.inner.state.lock().release.clone()
-    }
 }
 
 /// Row locks that were taken out of their transaction, and may outlive it. Dropping this value releases them.
@@ -873,57 +703,5 @@ pub struct DetachedRows {
 impl Drop for DetachedRows {
     fn drop(&mut self) {
         self.client.release_rows_in_background(self.start_ts, std::mem::take(&mut self.rows));
-    }
-}
-
-/// The row locks of an ending transaction. Dropping this releases them.
-struct RowLockGuard<'a> {
-    txn: &'a Txn,
-    locks: HeldRowLocks,
-}
-
-impl RowLockGuard<'_> {
-    /// Releases the locks, and waits until the stores have done so. A following NOWAIT or SKIP LOCKED then finds the
-    /// rows free.
-    async fn release(&mut self) {
-        let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
-        Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
-    }
-
-    /// Prepares the mutations of locked rows for the prewrite. Each will conflict only with versions newer than the one
-    /// seen under its lock (`seen_ts`). For rows in `guarded`, the prewrite will also verify the lock (`guard`).
-    ///
-    /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
-    fn prepare_mutations(
-        &self,
-        mut mutations: Vec<Mutation>,
-        guarded: &BTreeSet<Bytes>,
-    ) -> (Vec<Mutation>, Vec<LockToVerify>) {
-        let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
-        for mutation in &mut mutations {
-            if let Some(seen) = self.locks.commit_ts_at_lock(&mutation.key) {
-                // `seen` is zero if the row had no version when it was locked. Send 1 then, because the store reads a
-                // `seen_ts` of zero as "use `start_ts`".
-                mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
-            }
-            if guarded.contains(&mutation.key) {
-                let place = self.locks.lock_to_verify(&mutation.key).scope;
-                mutation.guard = Some(place.map(RowLockPlace::from).unwrap_or_default());
-            }
-        }
-        let written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();
-        let proofs =
-            self.locks.locked_keys().filter(|key| !written(key)).map(|key| self.locks.lock_to_verify(key)).collect();
-        (mutations, proofs)
-    }
-}
-
-impl Drop for RowLockGuard<'_> {
-    fn drop(&mut self) {
-        let Inner { client, start_ts, .. } = &*self.txn.inner;
-        client.stop_lock_heartbeat(*start_ts);
-        if let Some(release) = client.start_release(*start_ts, self.locks.take_since(0), Downgrade::default()) {
-            self.txn.inner.state.lock().release = Some(release);
-        }
     }
 }

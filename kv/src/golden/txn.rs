@@ -272,7 +272,7 @@ fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::e
     let (own_ts, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
     let upto = if upto == 0 { u64::MAX } else { upto };
     let passed = (passed != 0).then_some(passed).into_iter().collect();
-    Ok(BypassedLocks { own: (own_ts != 0).then_some((Timestamp(own_ts), upto)), passed })
+    Ok(BypassedLocks { own: (own_ts != 0).then_some((Timestamp(own_ts), upto)), passed, commits: Vec::new() })
 }
 
 /// Runs the script command `get TS KEY… [own=] [upto=] [passed=]`, which reads keys at TS. The options name locks that

@@ -114,7 +114,13 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
     let commit_ts = now(&local).await.0;
     let mut changes = changes_since(&local, start_ts).boxed();
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut changes).await.is_err());
-    let primary = CommitRequest { keys: vec!["a".into()], start_ts: start_ts.0, commit_ts, primary: "a".into() };
+    let primary = CommitRequest {
+        keys: vec!["a".into()],
+        start_ts: start_ts.0,
+        commit_ts,
+        primary: "a".into(),
+        is_decided: false,
+    };
     call(&local, b"a", Body::Commit(primary)).await;
     assert_eq!(changes.await, "a:>1 k:>1");
 }
@@ -131,7 +137,8 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
             CheckTxnRequest { primary: "a".into(), start_ts, current_ts: now, pass_ts: now, ..Default::default() };
         let answer = call(&local, b"a", Body::CheckTxn(push)).await;
         assert!(matches!(answer, kv_response::Body::CheckTxn(check) if check.passed == is_passed));
-        let commit = CommitRequest { keys: vec!["a".into()], start_ts, commit_ts, primary: "a".into() };
+        let commit =
+            CommitRequest { keys: vec!["a".into()], start_ts, commit_ts, primary: "a".into(), is_decided: false };
         let answer = call(&local, b"a", Body::Commit(commit)).await;
         assert!(matches!(answer, kv_response::Body::Commit(commit) if commit.error.is_some()));
     }

@@ -55,7 +55,7 @@ pub struct LocalKv {
     pub client: Client,
     /// The placement driver: timestamps, ids and regions.
     pub pd: Arc<LocalPd>,
-    /// The clock. It follows tokio's time, which a test may pause.
+    /// The clock of the client, the store and PD.
     pub clock: Arc<dyn Clock>,
     /// Starts background tasks on the current tokio runtime.
     pub spawn: Arc<dyn Spawn>,
@@ -72,8 +72,37 @@ impl LocalKv {
 
     /// Like `start`, with the given client settings. A bug injected by `config.plant` is injected into the store too.
     pub fn start_with(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
+        Self::start_on(Arc::default(), borders, scan, config)
+    }
+
+    /// Like `start_with`, on a clock that advances by a millisecond for every few turns of a single-threaded runtime. The
+    /// order of events then does not depend on the machine's load.
+    #[cfg(test)]
+    fn start_in_virtual_time(borders: &[Bytes], config: ClientConfig) -> Self {
+        let (time, virtual_time) = tokio::sync::watch::channel(Instant::default());
+        LocalSpawn.spawn(Box::pin(async move {
+            loop {
+                for _ in 0..16 {
+                    tokio::task::yield_now().await;
+                }
+                time.send_modify(|now| *now = *now + Duration::from_millis(1));
+            }
+        }));
+        Self::start_on(
+            Arc::new(LocalClock { virtual_time: Some(virtual_time), ..LocalClock::default() }),
+            borders,
+            None,
+            config,
+        )
+    }
+
+    fn start_on(
+        clock: Arc<LocalClock>,
+        borders: &[Bytes],
+        scan: Option<Arc<dyn StoreScan>>,
+        config: ClientConfig,
+    ) -> Self {
         let regions: Arc<Vec<Arc<Region>>> = Arc::new(regions_split_at(borders));
-        let clock = Arc::new(LocalClock::default());
         let spawn: Arc<dyn Spawn> = Arc::new(LocalSpawn);
         let pd = Arc::new(LocalPd::new(regions.clone(), clock.clone()));
         let store = Arc::new(LocalStore {
@@ -81,6 +110,8 @@ impl LocalKv {
             engine: MemoryEngine::new(),
             write_mutex: Mutex::new(()),
             term: AtomicU64::new(TERM.0),
+            tenure: Mutex::default(),
+            replication_gate: Default::default(),
             refuse_one_in: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
         });
@@ -99,6 +130,7 @@ impl LocalKv {
 
     /// Moves all regions to a later term, as if another store had led them in between.
     pub fn elect_again(&self) {
+        self.store.tenure.lock().elected_at = Some(self.clock.now());
         self.store.term.fetch_add(2, Ordering::SeqCst);
     }
 }
@@ -122,6 +154,9 @@ struct LocalStore {
     engine: MemoryEngine,
     write_mutex: Mutex<()>,
     term: AtomicU64,
+    tenure: Mutex<raftstore::Tenure>,
+    /// Proposals wait while a test holds this lock for writing.
+    replication_gate: tokio::sync::RwLock<()>,
     /// One in this many proposals is refused; zero means none.
     refuse_one_in: AtomicU64,
     proposal_count: AtomicU64,
@@ -169,6 +204,10 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
 
 #[async_trait]
 impl RegionStore for LocalStore {
+    fn tenure(&self, _region: RegionId) -> raftstore::Tenure {
+        self.tenure.lock().clone()
+    }
+
     fn compaction_debt(&self) -> u32 {
         0
     }
@@ -209,9 +248,17 @@ impl RegionStore for LocalStore {
         None
     }
 
-    fn past_region(&self, _target: &Target, _at: Timestamp) -> Option<Arc<Region>> {
+    fn applied(&self, _target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
         None
     }
+
+    fn applied_snapshot(&self, _target: &Target, _index: LogIndex) -> Option<RegionSnapshot> {
+        None
+    }
+
+    async fn wait_applied(&self, _region: RegionId, _index: LogIndex) {}
+
+    fn send_commit_index(&self, _store: StoreId, _regions: Vec<RegionId>) {}
 
     fn led_awake(&self) -> Vec<Arc<Region>> {
         Vec::new()
@@ -220,6 +267,9 @@ impl RegionStore for LocalStore {
     fn resolve(&self, _ts: Timestamp, _regions: Vec<(RegionId, Epoch)>) {}
 
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
+        if self.replication_gate.try_read().is_err() {
+            drop(self.replication_gate.read().await);
+        }
         let region = self.find(target)?;
         let (refusing, nth) =
             (self.refuse_one_in.load(Ordering::SeqCst), self.proposal_count.fetch_add(1, Ordering::SeqCst));
@@ -279,14 +329,18 @@ impl Rpc for LocalRpc {
     }
 }
 
-/// Tokio's clock.
+/// Tokio's clock, or a virtual one.
 #[derive(Default)]
 pub struct LocalClock {
     started_at: Mutex<Option<tokio::time::Instant>>,
+    virtual_time: Option<tokio::sync::watch::Receiver<Instant>>,
 }
 
 impl MonotonicClock for LocalClock {
     fn now(&self) -> Instant {
+        if let Some(time) = &self.virtual_time {
+            return *time.borrow();
+        }
         let now = tokio::time::Instant::now();
         let started = *self.started_at.lock().get_or_insert(now);
         Instant(now.duration_since(started))
@@ -295,7 +349,11 @@ impl MonotonicClock for LocalClock {
 
 impl Clock for LocalClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        tokio::time::sleep_until(tokio::time::Instant::now() + duration).boxed()
+        let Some(mut time) = self.virtual_time.clone() else {
+            return tokio::time::sleep_until(tokio::time::Instant::now() + duration).boxed();
+        };
+        let end = self.now() + duration;
+        async move { _ = time.wait_for(|now| *now >= end).await }.boxed()
     }
 
     fn wall_ms(&self) -> u64 {
@@ -527,6 +585,8 @@ mod feed;
 mod order;
 #[cfg(test)]
 mod row_locks;
+#[cfg(test)]
+mod sequence;
 #[cfg(test)]
 mod serializable;
 #[cfg(test)]

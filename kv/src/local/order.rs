@@ -134,19 +134,3 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
         assert!(matches!(answer, Some(wire::kv_response::Body::ScanSpans(page)) if page.error.is_some()));
     }
 }
-
-#[tokio::test]
-async fn tickets_reach_one_leader_and_end_with_their_version() {
-    let local = start_store();
-    let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
-    let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
-    // Sequence values given to the leader of an earlier term are ignored, because it may have handed them out.
-    local.elect_again();
-    client.deposit_tickets(earlier, version, 5).await.unwrap();
-    let none = take().await.unwrap();
-    assert_eq!(none.left, 0);
-    client.deposit_tickets(none, write(client, "e", "2").await, 5).await.unwrap();
-    assert_eq!((take().await.unwrap().left, take().await.unwrap().left), (5, 4));
-    write(client, "e", "3").await;
-    assert_eq!(take().await.unwrap().left, 0);
-}

@@ -221,7 +221,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
     for writes in [false, true] {
         let third = local.client.begin().await.unwrap();
         share(third.clone()).await.unwrap();
-        local.client.release_rows_in_background(third.start_ts(), [(STORE, vec![b("a")])]);
+        local.elect_again();
         let other = local.client.begin().await.unwrap();
         assert_eq!(update(&other, &["a"]).await, Ok(single_value("2")));
         other.rollback();
@@ -273,6 +273,9 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
     });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
+    txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
+    // A row that was released before gets no lease, so the commit has two phases.
+    txn.give_up_rows(&[b("a")]).await;
     txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
     txn.put(b("e"), b("3")).unwrap();
     let next = async {
@@ -356,7 +359,7 @@ async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
             tokio::task::yield_now().await;
         }
         let commit_ts = local.client.timestamp().await.unwrap().0;
-        let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a") };
+        let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided: false };
         if committed {
             call(Body::Commit(commit)).await;
         }
@@ -377,4 +380,49 @@ async fn row_lock_waits_for_commit() {
 async fn row_lock_reports_stuck_lock() {
     let response = lock_prewritten_row(false).await;
     assert!(matches!(response.error.unwrap().kind, Some(wire::key_error::Kind::Locked(_))));
+}
+
+/// Commits a new value of "a" while the store cannot replicate. Returns whether a reader and the row's next owner get
+/// that value in the meantime.
+async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bool) -> [bool; 2] {
+    use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body};
+    let local = LocalKv::start_with(&[b("d")], None, ClientConfig { plant, ..ClientConfig::default() });
+    write(&local.client, &[("a", "old")]).await;
+    let writer = local.client.begin().await.unwrap();
+    update(&writer, &["a"]).await.unwrap();
+    let (start_ts, mutations) =
+        (writer.start_ts().0, vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }]);
+    call_store(
+        &local,
+        Body::Prewrite(PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() }),
+    )
+    .await;
+    let (earlier_reader, commit_ts) = (local.client.begin().await.unwrap(), local.client.timestamp().await.unwrap().0);
+    let gate = local.store.replication_gate.write().await;
+    let request = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided };
+    assert!(call_store(&local, Body::Commit(request)).now_or_never().is_none());
+    let (next, patience) = (local.client.begin().await.unwrap(), Duration::from_millis(100));
+    let read = tokio::time::timeout(patience, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
+    let lock = tokio::time::timeout(patience, update(&next, &["a"])).await == Ok(Ok(single_value("new")));
+    if is_decided {
+        assert_eq!(earlier_reader.get(b"a").await, Ok(Some(b("old"))));
+        next.put(b("a"), b("newer")).unwrap();
+        drop(gate);
+        commit(&next).await.unwrap();
+    }
+    [read, lock]
+}
+
+#[tokio::test]
+async fn a_row_is_handed_on_when_a_decided_commit_arrives() {
+    for is_decided in [true, false] {
+        assert_eq!(is_commit_visible_before_replication(PlantedSlot::default(), is_decided).await, [is_decided; 2]);
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[tokio::test]
+async fn showing_an_undecided_commit_is_found() {
+    let plant = PlantedSlot::of(crate::planted::Planted::ShowUndecidedCommit);
+    assert_eq!(is_commit_visible_before_replication(plant, false).await, [true; 2]);
 }

@@ -6,17 +6,22 @@ use std::sync::atomic::AtomicUsize;
 use proto::wire::{RowLocksAction, kv_request::Body};
 
 use super::*;
-use crate::{CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn};
+use crate::{
+    CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn,
+    planted::PlantedSlot,
+    row_locks::{GRACE_PERIOD, LOCK_LEASE},
+};
 
 const PARENT: Bytes = Bytes::from_static(b"a");
 /// The keys of two child rows. They lie in two regions other than the parent row's.
 const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
 
-/// An `Rpc` that counts the requests that verify row locks. A commit sends them only if it has two phases, or has
-/// fetched a new timestamp from PD.
+/// An `Rpc` that counts the requests that verify row locks, and can delay prewrites.
 struct LockCheckCounter {
     service: Service,
     count: AtomicUsize,
+    clock: Arc<dyn Clock>,
+    prewrite_delay: Mutex<Duration>,
 }
 
 #[async_trait]
@@ -25,6 +30,10 @@ impl Rpc for LockCheckCounter {
         let is_proof =
             matches!(&request.body, Some(Body::RowLocks(row_locks)) if row_locks.action() == RowLocksAction::Check);
         self.count.fetch_add(is_proof.into(), Ordering::Relaxed);
+        if matches!(request.body, Some(Body::Prewrite(_))) {
+            let delay = *self.prewrite_delay.lock();
+            self.clock.sleep(delay).await;
+        }
         Ok(self.service.call(request).await)
     }
 
@@ -35,9 +44,15 @@ impl Rpc for LockCheckCounter {
 
 /// Starts a store with three regions, and writes one row in each, including `PARENT`. Also returns a client, and the
 /// counter of its row lock checks.
-async fn start() -> (LocalKv, Client, Arc<LockCheckCounter>) {
-    let local = LocalKv::start(&["d".into(), "m".into()], None);
-    let proofs = Arc::new(LockCheckCounter { service: local.service.clone(), count: 0.into() });
+async fn start(plant: PlantedSlot) -> (LocalKv, Client, Arc<LockCheckCounter>) {
+    let local =
+        LocalKv::start_in_virtual_time(&["d".into(), "m".into()], ClientConfig { plant, ..ClientConfig::default() });
+    let proofs = Arc::new(LockCheckCounter {
+        service: local.service.clone(),
+        count: 0.into(),
+        clock: local.clock.clone(),
+        prewrite_delay: Mutex::default(),
+    });
     let client = Client::with_config(
         proofs.clone(),
         local.pd.clone(),
@@ -76,39 +91,88 @@ async fn lose_lock(txn: &Txn) {
 }
 
 #[tokio::test]
-async fn a_child_commits_in_one_round_unless_a_later_read_has_passed() {
-    for (count, is_read) in [(1, false), (2, false), (1, true), (2, true)] {
-        let (_local, client, proofs) = start().await;
+async fn a_child_commits_without_a_check_while_its_lease_is_young() {
+    for (count, age, checks) in [(1, Duration::ZERO, 0), (2, Duration::ZERO, 0), (2, LOCK_LEASE, 1)] {
+        let (local, client, proofs) = start(PlantedSlot::default()).await;
         let child = add_children(&client, count).await;
+        local.clock.sleep(age).await;
         let reader = client.begin().await.unwrap();
-        if is_read {
-            assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
-        }
-        let committed = commit(&child, CommitTsFloor::StartTs).await.unwrap();
-        assert_eq!((committed > reader.start_ts(), proofs.count.load(Ordering::Relaxed)), (is_read, is_read.into()));
+        assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
+        assert!(commit(&child, CommitTsFloor::StartTs).await.unwrap() > reader.start_ts());
+        assert_eq!(proofs.count.load(Ordering::Relaxed), checks);
     }
+}
+
+/// The parent's leader changes while the prewrites of `count` children take `delay`. Returns whether the children are
+/// committed, and whether the parent's next owner sees them.
+async fn race_with_next_owner(plant: PlantedSlot, count: usize, delay: Duration) -> (bool, bool) {
+    let (local, client, rpc) = start(plant).await;
+    let child = add_children(&client, count).await;
+    *rpc.prewrite_delay.lock() = delay;
+    local.elect_again();
+    // Only the parent's region is to have a grace period.
+    for region in &local.store.regions[1..] {
+        let term = Term(local.store.term.load(Ordering::SeqCst) - 1);
+        client.hand_over_lock_leases(STORE, local.service.lock_lease_handover(region, term, Instant::default())).await;
+    }
+    let next_owner =
+        async { lock_parent(&client, RowLockMode::KeyWrite).await.at_fresh_snapshot().get(CHILDREN[0]).await.unwrap() };
+    let (outcome, child_row) = futures::join!(commit(&child, CommitTsFloor::StartTs), next_owner);
+    (outcome.is_ok(), child_row.is_some())
 }
 
 #[tokio::test]
 async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing() {
-    for (count, floor) in [(1, CommitTsFloor::StartTs), (2, CommitTsFloor::StartTs), (1, CommitTsFloor::Pd)] {
-        for looks_first in [false, true] {
-            let (_local, client, _) = start().await;
-            let child = add_children(&client, count).await;
-            lose_lock(&child).await;
-            let next = lock_parent(&client, RowLockMode::KeyWrite).await;
-            let early = if looks_first { Some(next.get(CHILDREN[0]).await.unwrap()) } else { None };
-            let is_committed = commit(&child, floor).await.is_ok();
-            assert_eq!(is_committed, !looks_first && floor == CommitTsFloor::StartTs);
-            assert_eq!(early.unwrap_or(next.get(CHILDREN[0]).await.unwrap()).is_some(), is_committed);
+    for count in [1, 2] {
+        for delay in [Duration::ZERO, LOCK_LEASE / 2, LOCK_LEASE * 2] {
+            let (is_committed, is_visible) = race_with_next_owner(PlantedSlot::default(), count, delay).await;
+            assert_eq!((is_committed, is_visible), (delay < LOCK_LEASE, delay < LOCK_LEASE));
         }
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[tokio::test]
+async fn a_broken_lock_lease_is_found() {
+    use crate::planted::Planted::{CommitPastLockLease, SkipGracePeriod};
+    for (bug, delay) in [(SkipGracePeriod, LOCK_LEASE / 2), (CommitPastLockLease, LOCK_LEASE * 2)] {
+        assert_eq!(race_with_next_owner(PlantedSlot::of(bug), 2, delay).await, (true, false), "{bug:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_abandoned_commit_keeps_its_locks_for_their_lease() {
+    let (local, client, rpc) = start(PlantedSlot::default()).await;
+    let child = add_children(&client, 2).await;
+    *rpc.prewrite_delay.lock() = LOCK_LEASE / 2;
+    let start = local.clock.now();
+    assert!(futures::FutureExt::now_or_never(commit(&child, CommitTsFloor::StartTs)).is_none());
+    lock_parent(&client, RowLockMode::KeyWrite).await;
+    assert!(local.clock.now().since(start) >= LOCK_LEASE);
+}
+
+#[tokio::test]
+async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_last_lease() {
+    for (has_lease, terms_back, pause) in
+        [(false, 1, Duration::ZERO), (true, 1, GRACE_PERIOD / 3), (false, 2, GRACE_PERIOD)]
+    {
+        let (local, client, _) = start(PlantedSlot::default()).await;
+        let _owner =
+            lock_parent(&client, if has_lease { RowLockMode::KeyShare } else { RowLockMode::NoKeyWrite }).await;
+        local.clock.sleep(GRACE_PERIOD * 2 / 3).await;
+        local.elect_again();
+        let (region, term) = (&local.store.regions[0], local.store.term.load(Ordering::SeqCst));
+        let handover = local.service.lock_lease_handover(region, Term(term - terms_back), Instant::default());
+        client.hand_over_lock_leases(STORE, handover).await;
+        let rest = local.service.grace_period_end(region, Term(term)).since(local.clock.now());
+        assert!(rest.abs_diff(pause) <= Duration::from_millis(2), "{rest:?} instead of {pause:?}");
     }
 }
 
 #[tokio::test]
 async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
     for (is_lost, is_reelected) in [(false, false), (true, false), (false, true)] {
-        let (local, client, proofs) = start().await;
+        let (local, client, proofs) = start(PlantedSlot::default()).await;
         let parent = lock_parent(&client, RowLockMode::KeyWrite).await;
         parent.delete(PARENT).unwrap();
         parent.guard_rows([PARENT]);

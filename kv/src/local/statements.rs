@@ -155,6 +155,7 @@ async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates(
     txn.delete(key(22)).unwrap();
     let keys = [22, 2, 1].map(key);
     keys.iter().for_each(|key| txn.insert(key.clone(), "new").unwrap());
-    let rows = txn.lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..LOCK }).await.unwrap();
+    let rows =
+        txn.lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..LOCK }, &[]).await.unwrap();
     assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.value)), [None, Some(key(2)), None]);
 }

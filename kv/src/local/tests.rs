@@ -285,6 +285,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(send(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();
+    local.clock.sleep(crate::row_locks::GRACE_PERIOD).await;
     let later = local.client.timestamp().await.unwrap();
     assert!(waits(send(kv_request::Body::LockRows(claim(later))).await));
     assert!(!holds_locks(queued, 2).await, "others may have had it since");
@@ -306,7 +307,7 @@ async fn what_was_committed_outlives_the_range_of_its_primary() {
     let bodies = [(2, prewrite("a")), (3, prewrite("e")), (4, prewrite("z"))];
     // The coordinator dies right after the commit of the primary.
     let commit_ts = local.client.timestamp().await.unwrap().0;
-    let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a") };
+    let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided: false };
     for (region_id, body) in bodies.into_iter().chain([(2, Body::Commit(commit))]) {
         let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
         let header = Some(RequestHeader { region_id, epoch, ..Default::default() });

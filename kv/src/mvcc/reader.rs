@@ -27,13 +27,15 @@ pub struct BypassedLocks {
     pub own: Option<(Timestamp, u64)>,
     /// The start timestamps of transactions that are known to commit only above the read's snapshot.
     pub passed: Vec<u64>,
+    /// The start and commit timestamps of transactions that are known to be committed.
+    pub commits: Vec<(Timestamp, Timestamp)>,
 }
 
 /// The effect of a lock on a read.
 pub enum LockCheck {
     /// The lock blocks the read until it is resolved.
     Blocked(LockRecord),
-    /// The lock holds an uncommitted write of the reading transaction itself.
+    /// The read sees the write in the lock: its own, or one that is known to be committed.
     Own(OwnWrite),
     /// The lock does not affect the read.
     Nothing,
@@ -45,7 +47,11 @@ impl BypassedLocks {
         match self.own {
             Some((own_ts, generation)) if own_ts == lock.start_ts => LockCheck::Own(lock.own(generation)),
             _ if lock.blocks_read_at(ts) && !self.passed.contains(&lock.start_ts.0) => {
-                LockCheck::Blocked(lock.to_wire(key))
+                match self.commits.iter().find(|(start_ts, _)| *start_ts == lock.start_ts) {
+                    Some((_, commit_ts)) if *commit_ts <= ts => LockCheck::Own(lock.own(u64::MAX)),
+                    Some(_) => LockCheck::Nothing,
+                    None => LockCheck::Blocked(lock.to_wire(key)),
+                }
             }
             _ => LockCheck::Nothing,
         }

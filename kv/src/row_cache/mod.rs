@@ -18,13 +18,13 @@
 //! pruned tombstones and a batch that is being written.
 //!
 //! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request is required
-//!   to see it. On a follower it does not count as applied yet, so no resolved timestamp depends on it.
+//!   to see it. On a follower it does not count as applied yet, so no read after a barrier depends on it.
 //! - The cache is not a snapshot. It serves a key's read completely or not at all, so each key is read at one instant.
 //! - Before a segment is loaded from a snapshot, the cache starts to watch for writes. The segment is cut off at the
 //!   first key written meanwhile.
 //! - A write that cannot be applied to a segment drops the segment.
 //!
-//! Pushed-down scans do not use the cache. A follower uses it only for the repeated reads of its own node's gateway.
+//! Pushed-down scans do not use the cache. A follower uses it only for its own gateway's reads after a read barrier.
 
 mod segment;
 #[cfg(test)]

@@ -16,9 +16,9 @@
 //! modes: as in PostgreSQL, a uniqueness check waits for writers but not for mere lockers.
 //!
 //! Row locks live only in the leader's memory. That is safe because they are never trusted alone. A prewrite checks
-//! that nothing was committed under its key since the lock's owner read it, and a lock without a write is checked again
-//! at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization failure
-//! (40001).
+//! that nothing was committed under its key since the lock's owner read it, and a lock without a write needs a lease or
+//! a check at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization
+//! failure (40001).
 //!
 //! A lock is therefore valid only in the region and Raft term in which it was granted (its [`LockScope`]). It survives
 //! a split, and can still be verified if this store is the new region's first leader. A check names the term of the
@@ -42,6 +42,14 @@ pub use wait_edges::WaitEdge;
 
 /// Maximum number of rows that are locked or waited for on one store. Each takes about 200 bytes.
 pub const MAX_ROWS: usize = 1_000_000;
+/// How long a client may rely on a row lock after it has sent the request or a check. A commit needs a little over two
+/// round trips of this time. A longer lease would lengthen the pause of writes after a failover.
+pub(crate) const LOCK_LEASE: std::time::Duration = std::time::Duration::from_millis(300);
+/// The largest difference between the rates of two nodes' monotonic clocks, as for leader leases.
+pub(crate) const MAX_DRIFT_PERCENT: u64 = 5;
+/// How long a store honours a lock lease: [`LOCK_LEASE`] and the allowance for drift.
+pub(crate) const GRACE_PERIOD: std::time::Duration =
+    std::time::Duration::from_millis(LOCK_LEASE.as_millis() as u64 * (100 + MAX_DRIFT_PERCENT) / 100);
 /// How often the whole table is searched for expired locks. Locks that have waiters are removed sooner, by those
 /// waiters.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
@@ -148,6 +156,8 @@ struct LockHolder {
 #[derive(Debug)]
 struct Owner {
     expires_at: Instant,
+    /// The end of the owner's last lock lease.
+    lease_end: Instant,
     label: Bytes,
     /// The start timestamp of the same session's other transaction (SQL or advisory locks), or zero. It is blocked
     /// whenever this transaction waits.
@@ -159,7 +169,7 @@ struct Owner {
     keys: HashSet<Bytes>,
     /// Set while the transaction waits for other transactions to end, instead of for a row lock. Holds the locked row
     /// for which the wait is reported, and the start timestamps of the awaited transactions.
-    awaited_txns: Option<(Bytes, Vec<Timestamp>)>,
+    blocking_txns: Option<(Bytes, Vec<Timestamp>)>,
 }
 
 impl Owner {
@@ -167,11 +177,12 @@ impl Owner {
     fn expiring_at(until: Instant) -> Self {
         Owner {
             expires_at: until,
+            lease_end: Instant::default(),
             label: Bytes::new(),
             paired_start_ts: Timestamp::ZERO,
             downgrades: 0,
             keys: HashSet::new(),
-            awaited_txns: None,
+            blocking_txns: None,
         }
     }
 }
@@ -200,6 +211,11 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
         Share => strong > Share,
         _ => true,
     }
+}
+
+/// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the row.
+pub(crate) fn comes_with_lease(mode: RowLockMode) -> bool {
+    !matches!(mode, RowLockMode::NoKeyWrite | RowLockMode::KeyWrite | RowLockMode::Probe)
 }
 
 /// Returns whether a request for mode `requested_mode` must wait for an earlier, still queued request for mode
@@ -309,7 +325,7 @@ impl RowLocks {
     /// Returns whether `owner` holds the row `key` while it waits for other transactions to end. See
     /// [`RowLocks::wait_behind`].
     pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
-        self.owners.get(&owner).and_then(|entry| entry.awaited_txns.as_ref()).is_some_and(|(at, _)| at == key)
+        self.owners.get(&owner).and_then(|entry| entry.blocking_txns.as_ref()).is_some_and(|(at, _)| at == key)
     }
 
     /// Cancels the owner's waiting request for a row. If the request was an upgrade, the weaker lock stays. Returns the
@@ -334,7 +350,7 @@ impl RowLocks {
             return false;
         }
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
-        entry.awaited_txns = Some((key.clone(), others));
+        entry.blocking_txns = Some((key.clone(), others));
         (entry.label, entry.paired_start_ts) = (who.label, who.twin);
         true
     }
@@ -342,7 +358,7 @@ impl RowLocks {
     /// Records that `owner` no longer waits for other transactions to end. Undoes `wait_behind`.
     pub fn go_on(&mut self, owner: Timestamp) {
         if let Some(entry) = self.owners.get_mut(&owner) {
-            entry.awaited_txns = None;
+            entry.blocking_txns = None;
         }
     }
 
@@ -354,6 +370,23 @@ impl RowLocks {
             entry.expires_at = entry.expires_at.max(until);
         }
         grants
+    }
+
+    /// Starts a lease on the owner's locks, unless they have expired. They then cannot expire before it ends.
+    pub fn start_lease(&mut self, owner: Timestamp, now: Instant) {
+        if let Some(entry) = self.owners.get_mut(&owner).filter(|entry| entry.expires_at > now) {
+            entry.lease_end = entry.lease_end.max(now + GRACE_PERIOD);
+            entry.expires_at = entry.expires_at.max(entry.lease_end);
+        }
+    }
+
+    /// Returns when the last lease on a row of `range` ends.
+    pub fn leases_end(&self, range: &KeyRange) -> Instant {
+        self.owners_in(range)
+            .iter()
+            .filter_map(|owner| Some(self.owners.get(owner)?.lease_end))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,

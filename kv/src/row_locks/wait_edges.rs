@@ -124,7 +124,7 @@ impl RowLocks {
     fn txn_wait_edges(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         for (waiter, owner) in &self.owners {
-            let Some((key, others)) = &owner.awaited_txns else { continue };
+            let Some((key, others)) = &owner.blocking_txns else { continue };
             let wait = |holder: &Timestamp| WaitEdge {
                 waiter: *waiter,
                 holder: *holder,

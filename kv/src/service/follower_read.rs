@@ -14,22 +14,24 @@
 //! A new leader need not know R: before its first 1PC it takes a timestamp from PD, which is above R. Every replica
 //! checks the safe point itself, as always after taking its snapshot.
 //!
-//! A client that makes many reads at one snapshot can ask the leader to publish that snapshot's timestamp at once.
+//! A read at a current snapshot brings a read index instead (`read_barrier.rs`). Only such reads use the row cache.
 //!
 //! Hibernating regions are skipped. Their last published timestamp stays valid, and a newer read goes to the leader,
 //! which wakes the region.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proto::{
     Epoch, KeyRange, RegionId, Timestamp,
     wire::{GetRequest, GetResponse, KeyError, KeyValue, RegionError, ScanRequest, key_error, kv_response::Body},
 };
-use raftstore::RegionSnapshot;
+use raftstore::{Instant, RegionSnapshot};
 
 use crate::{Reply, planted::Planted};
 
@@ -53,6 +55,8 @@ pub struct FollowerReads {
     pub behind: AtomicU64,
     /// Reads not served because a lock blocked them.
     pub locked: AtomicU64,
+    /// The replicas that were too slow to apply a read index, and until when reads do not wait for them.
+    pub(super) lagging_until: Mutex<BTreeMap<RegionId, Instant>>,
 }
 
 impl Service {
@@ -100,27 +104,21 @@ impl Service {
 }
 
 impl RequestContext<'_> {
-    /// Lets the region's followers serve reads at `read_ts`, to which `max_ts` has been raised. Does nothing while a
-    /// write in flight may commit at or below it; the caller's next read asks again.
-    pub(super) fn publish_read_ts(&self, read_ts: Timestamp) {
-        if let Some(region) = self.inner.store.leased(&self.target)
-            && self.inner.concurrency.in_flight_in(&region.range, read_ts).is_none()
-        {
-            self.inner.store.resolve(read_ts, vec![(region.id, region.epoch)]);
-        }
-    }
-
     /// Serves a get as a follower read. Returns `None` if that is not possible but this store may be the leader, so
     /// that the caller serves it as a leader read.
     pub(super) async fn follower_get(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
-        let Some(snapshot) = self.follower_snapshot(read_ts) else { return self.fall_back_to_leader() };
+        let Some(snapshot) = self.follower_snapshot(read_ts).await else { return self.fall_back_to_leader() };
+        let cached = self.read_index.map(|_| self.cached_values(&request.keys, read_ts));
+        let cached = cached.filter(|_| self.inner.store.applied(&self.target).is_some()).unwrap_or_default();
+        let missed = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
+        self.cache_rows(missed.map(|(key, _)| (key, 0)));
         check_keys(&snapshot.region, request.keys.iter().map(|k| k.as_ref()))?;
         if let Err(refused) = self.check_safe_point(read_ts).await? {
             return Ok(Some(get_error_reply(refused)));
         }
         let seen = bypassed_locks(request.own, request.passed.clone());
-        match self.read_keys(&snapshot, request.keys.clone(), Vec::new(), read_ts, &seen) {
+        match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &seen) {
             Ok(Ok(pairs)) => {
                 Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
             }
@@ -154,7 +152,7 @@ impl RequestContext<'_> {
     ) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let watch = self.watch_writes(range, request);
-        let Some(snapshot) = self.follower_snapshot(read_ts) else { return self.fall_back_to_leader() };
+        let Some(snapshot) = self.follower_snapshot(read_ts).await else { return self.fall_back_to_leader() };
         if !snapshot.region.range.covers(range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
@@ -169,8 +167,11 @@ impl RequestContext<'_> {
         }
     }
 
-    pub(super) fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
-        let snapshot = self.inner.store.past_snapshot(&self.target, at);
+    pub(super) async fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
+        let snapshot = match self.read_index {
+            Some(index) => self.snapshot_at_index(index).await,
+            None => self.inner.store.past_snapshot(&self.target, at),
+        };
         if snapshot.is_none() {
             self.inner.follower_reads.behind.fetch_add(1, Ordering::Relaxed);
         }

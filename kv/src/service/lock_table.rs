@@ -30,6 +30,7 @@ pub(super) struct RowLockTable {
     /// Whether a task is reporting waits to PD.
     is_reporting: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
+    pub(super) handovers: super::lock_leases::Handovers,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
@@ -95,6 +96,7 @@ impl RowLockTable {
             count,
             is_reporting: reporting,
             wait_counts: Default::default(),
+            handovers: Default::default(),
             pd,
             clock,
             spawn,
@@ -236,6 +238,16 @@ impl RowLockTable {
     pub(super) fn release_on_apply(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
         let any = self.count.load(Ordering::SeqCst) > 0;
         any.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
+    }
+
+    /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a handover
+    /// of the region cannot miss the lease.
+    pub(super) fn start_lease(&self, owner: Timestamp) {
+        self.state.lock().locks.start_lease(owner, self.clock.now());
+    }
+
+    pub(super) fn leases_end(&self, range: &KeyRange) -> Instant {
+        self.state.lock().locks.leases_end(range)
     }
 
     pub(super) fn extend_ttl(&self, owners: &[u64], until: Instant) {

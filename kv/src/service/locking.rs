@@ -19,7 +19,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -28,8 +31,9 @@ use futures::future::{Either, select};
 use proto::{
     Timestamp,
     wire::{
-        KeyError, LockRowsRequest, LockRowsResponse, LockedRow, RegionError, RowLockMode, RowLockPolicy, RowLocked,
-        RowLocksAction, RowLocksRequest, RowLocksResponse, TooManyRowLocks, key_error::Kind, kv_response::Body,
+        CommitRequest, KeyError, LockRowsRequest, LockRowsResponse, LockedRow, RegionError, RowLockMode, RowLockPolicy,
+        RowLocked, RowLocksAction, RowLocksRequest, RowLocksResponse, TooManyRowLocks, key_error::Kind,
+        kv_response::Body,
     },
 };
 use raftstore::RegionSnapshot;
@@ -38,7 +42,7 @@ use crate::{
     Reply,
     mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
     planted::Planted,
-    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter},
+    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter, comes_with_lease},
 };
 
 use super::{
@@ -115,6 +119,7 @@ impl RequestContext<'_> {
         let (place, own_locks, uncommitted) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
+            self.wait_for_grace_period(&snapshot, keys).await?;
             (
                 lock_scope_of(&snapshot),
                 self.own_prewritten_keys(&snapshot, request),
@@ -179,7 +184,11 @@ impl RequestContext<'_> {
     ) -> Result<LockRowsResponse, RegionError> {
         let mut before = None;
         loop {
-            let (key, lock) = match self.read_locked(request, unlocked, own_keys).await? {
+            if comes_with_lease(request.mode()) {
+                self.inner.row_locks.start_lease(Timestamp(request.start_ts));
+            }
+            let decided_commits = self.inner.caches.decided_commits.of_keys(&request.keys);
+            let (key, lock) = match self.read_locked(request, unlocked, own_keys, &decided_commits).await? {
                 Ok(response) => return Ok(response),
                 Err(met) => met,
             };
@@ -371,15 +380,23 @@ impl RequestContext<'_> {
 
     /// Reads the newest versions of the rows just locked, after waiting for in-flight writes to them. If another
     /// transaction has prewritten one of the rows, returns that key and its lock instead.
+    ///
+    /// It does not wait for `decided_commits`. They had the latches of their keys after the row locks were granted, so
+    /// no other write of those keys can be in flight that the locks forbid.
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
         unlocked: &BTreeMap<Bytes, LockedRow>,
         own_keys: &BTreeSet<Bytes>,
+        decided_commits: &[Arc<CommitRequest>],
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
         let held_keys: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
-        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(&held_keys)).await?;
+        let mut latch_keys = std::borrow::Cow::Borrowed(&held_keys[..]);
+        for commit in decided_commits {
+            latch_keys.to_mut().retain(|key| commit.keys.binary_search(key).is_err());
+        }
+        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(&latch_keys)).await?;
         let snapshot = self.snapshot().await?;
         // If the term has changed, another store may have led in between, and the row locks are void.
         let claimed: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
@@ -387,9 +404,17 @@ impl RequestContext<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
-        let read = read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked);
+        let read = match decided_commits {
+            [] => read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked, &[]),
+            _ => read_rows(&self.reader(&snapshot), request, unlocked, decided_commits),
+        };
         let rows = match read {
             Ok(Ok(rows)) => rows,
+            // Passing the row lock to the writer is only safe under the latch, so read again with all latches.
+            Ok(Err(_)) if !decided_commits.is_empty() => {
+                drop(turn);
+                return Box::pin(self.read_locked(request, unlocked, own_keys, &[])).await;
+            }
             Ok(Err((key, lock))) => {
                 // Give the row lock to the transaction that has prewritten the row, and queue this request behind it.
                 // That transaction cannot commit while this call holds the latch, so its commit will wake this request.
@@ -451,10 +476,12 @@ impl RequestContext<'_> {
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
+                request.handover.into_iter().for_each(|handover| self.accept_handover(handover));
                 let ttl = Duration::from_millis(request.ttl_ms).min(MAX_TTL);
                 self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
             }
             RowLocksAction::Check => {
+                self.inner.row_locks.start_lease(owner);
                 let snapshot = self.snapshot().await?;
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
                 let place = lock_scope_of(&snapshot);
@@ -500,6 +527,7 @@ fn read_rows(
     reader: &Reader<'_>,
     request: &LockRowsRequest,
     unlocked: &BTreeMap<Bytes, LockedRow>,
+    decided_commits: &[Arc<CommitRequest>],
 ) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, MvccError> {
     let (owner, mut rows) = (Timestamp(request.start_ts), Vec::with_capacity(request.keys.len()));
     for key in &request.keys {
@@ -509,7 +537,20 @@ fn read_rows(
         }
         let lock = reader.lock(key)?;
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
-            return Ok(Err((key.clone(), lock.clone())));
+            // A write that ends the row is left to become a version, from which `with_row_end` reports it.
+            let keeps_row = lock.kind == WriteKind::Put && lock.row_end.is_none();
+            let Some(commit) = decided_commits.iter().find(|commit| commit.start_ts == lock.start_ts.0 && keeps_row)
+            else {
+                return Ok(Err((key.clone(), lock.clone())));
+            };
+            let row = LockedRow {
+                exists: true,
+                value: lock.value.clone(),
+                commit_ts: commit.commit_ts,
+                ..Default::default()
+            };
+            rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
+            continue;
         }
         let (newest, stored) = reader.newest_value(key)?;
         let is_own = lock.is_some();

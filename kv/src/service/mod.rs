@@ -13,7 +13,8 @@
 //!   latches ─► snapshot ─► publish, choose commit_ts, raise max_ts ─► wait for writes ─► snapshot ─► txn ─► propose
 //! ```
 //!
-//! A historical read may be answered by any replica (`follower_read.rs`).
+//! A historical read may be answered by any replica (`follower_read.rs`), and so may a current one after a read
+//! barrier (`read_barrier.rs`).
 //!
 //! A proposal carries its snapshot's term, and is refused if leadership has changed since. Another leader may have
 //! written under its own latches in between.
@@ -23,11 +24,13 @@
 
 mod caches;
 mod callers;
+mod decided_commits;
 mod feed;
 mod follower_read;
 mod hibernated_regions;
 mod latch_table;
 mod load;
+mod lock_leases;
 mod lock_table;
 mod locking;
 mod pd_time;
@@ -35,12 +38,13 @@ mod proposal;
 mod pushed_commits;
 mod quiesce;
 mod read;
+mod read_barrier;
 mod safe_point;
+mod sequence;
 mod size;
 mod spans;
 mod spill;
 mod throttle;
-mod tickets;
 mod validate;
 mod write;
 
@@ -54,7 +58,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::{Either, select};
 use proto::{
-    Epoch, KeyRange, PD_REGION, Region, RegionId, Timestamp,
+    Epoch, KeyRange, LogIndex, PD_REGION, Region, RegionId, Timestamp,
     wire::{
         GatewayRequest, KvRequest, KvResponse, RegionError, RequestHeader, SafePointGrant, key_error, kv_request::Body,
         kv_response,
@@ -71,7 +75,7 @@ use crate::{
     graphs::GraphCache,
     planted::PlantedSlot,
     row_cache::{RowCache, RowCacheLimits},
-    row_locks::{LockScope, WaitEdge},
+    row_locks::WaitEdge,
 };
 use caches::Caches;
 use callers::{Caller, CallerRegistry};
@@ -85,6 +89,8 @@ pub use self::caches::cached_read::CachedReadCounts;
 pub use follower_read::FollowerReads;
 pub use locking::LockWaitCounts;
 pub use quiesce::QuiesceGuard;
+pub(crate) use read_barrier::MAX_BARRIER_REGIONS;
+pub use sequence::SequenceFlushGuard;
 
 /// How long a client should wait before it retries a request that the store was too busy for.
 const BUSY_BACKOFF_MS: u64 = 20;
@@ -146,8 +152,8 @@ struct RequestContext<'a> {
     deadline: Instant,
     /// Whether a follower may answer.
     any_replica: bool,
-    /// Whether the leader is to publish the read's timestamp for follower reads.
-    publishes_read_ts: bool,
+    /// The index that a follower must have applied to answer. With `None`, its resolved timestamp decides.
+    read_index: Option<LogIndex>,
     caller: Caller,
 }
 
@@ -265,13 +271,6 @@ impl Service {
         let _ = self.inner.node.vector_search.set(vectors);
     }
 
-    /// Records that `child` was split off `parent`, so that row locks granted before the split can still be verified.
-    /// This store must have led `parent` in the same term throughout the split.
-    pub fn region_split(&self, parent: LockScope, child: RegionId) {
-        let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
-        self.inner.row_locks.split(parent, LockScope { region: child, term: first_term });
-    }
-
     /// Registers this node's transaction client, so that other nodes can check for conflicts with its serializable
     /// reads. Call it before the client is used. `is_restart` is true if the node has run before, so that earlier reads
     /// are unknown.
@@ -305,7 +304,7 @@ impl Service {
 }
 
 impl Inner {
-    async fn handle_request(&self, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
+    async fn handle_request(self: &Arc<Self>, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let limit = match header.deadline_ms {
             0 => DEFAULT_DEADLINE,
             ms => Duration::from_millis(ms).min(MAX_DEADLINE),
@@ -324,14 +323,16 @@ impl Inner {
             target,
             deadline,
             any_replica,
-            publishes_read_ts: header.resolves,
+            read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
             caller: header.into(),
         };
+        let reports_time = matches!(body, Body::LockRows(_) | Body::RowLocks(_) | Body::Prewrite(_));
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
             Body::ScanSpans(request) => Box::pin(call.scan_spans(request)).await,
+            Body::ReadBarrier(request) => Box::pin(call.read_barrier(header.caller_store.into(), request)).await,
             Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
             Body::Commit(request) => Box::pin(call.commit(request)).await,
             Body::Rollback(request) => Box::pin(call.rollback(request)).await,
@@ -348,7 +349,9 @@ impl Inner {
             Body::DropGenerations(request) => Box::pin(call.drop_generations(request)).await,
             Body::Outlive(_) => Box::pin(call.handle_node_restart()).await,
             Body::Load(request) => Box::pin(call.load(request)).await,
-            Body::Tickets(request) => Box::pin(call.tickets(request)).await,
+            Body::Sequence(request) => Box::pin(call.sequence(self, request)).await,
+            Body::FlushSequences(request) => Box::pin(call.flush_sequences(request)).await,
+            Body::Tickets(_) => Ok(read::reply(kv_response::Body::Tickets(Default::default()))),
             Body::Reorder(request) => Ok(call.reorder(request)),
             Body::Size(request) => Box::pin(call.size(request)).await,
             Body::Feed(request) => Box::pin(call.feed(request)).await,
@@ -360,6 +363,7 @@ impl Inner {
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
         reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
+        reply.response.store_time = reports_time.then(|| self.store_time()).flatten();
         Ok(reply)
     }
 }
@@ -430,7 +434,8 @@ fn is_engine_read_error(body: &kv_response::Body) -> bool {
         Body::Resolve(response) => response.error.as_ref(),
         Body::DropGenerations(response) => response.error.as_ref(),
         Body::Load(response) => response.error.as_ref(),
-        Body::Tickets(response) => response.error.as_ref(),
+        Body::Sequence(response) => response.error.as_ref(),
+        Body::FlushSequences(_) | Body::Tickets(_) => None,
         Body::Size(response) => response.error.as_ref(),
         Body::HeartbeatTxn(response) => response.error.as_ref(),
         Body::FindLocks(response) => response.error.as_ref(),
@@ -438,7 +443,9 @@ fn is_engine_read_error(body: &kv_response::Body) -> bool {
         Body::Feed(response) => response.error.as_ref(),
         Body::LockRows(response) => response.error.as_ref(),
         Body::RowLocks(response) => response.error.as_ref(),
-        Body::UnsafeDeleteRange(_) | Body::Outlive(_) | Body::Gateway(_) | Body::Reorder(_) => None,
+        Body::UnsafeDeleteRange(_) | Body::Outlive(_) | Body::Gateway(_) | Body::Reorder(_) | Body::ReadBarrier(_) => {
+            None
+        }
     };
     matches!(error.and_then(|error| error.kind.as_ref()), Some(key_error::Kind::Corrupt(corrupt)) if corrupt.unreadable)
 }

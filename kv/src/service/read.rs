@@ -50,7 +50,7 @@ impl RequestContext<'_> {
             return self.get_speculative(&request.keys[0]);
         }
         if self.any_replica
-            && let Some(reply) = self.follower_get(&request).await?
+            && let Some(reply) = Box::pin(self.follower_get(&request)).await?
         {
             return Ok(reply);
         }
@@ -75,7 +75,8 @@ impl RequestContext<'_> {
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
             return Ok(reply(Body::Get(GetResponse { pairs, ..Default::default() })));
         };
-        let seen = bypassed_locks(request.own, request.passed);
+        let commits = self.inner.caches.decided_commits.timestamps();
+        let seen = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
         let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
         let missed = Vec::from_iter(unknown.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
         Ok(match self.read_keys(&snapshot, request.keys, cached, at, &seen) {
@@ -235,9 +236,6 @@ impl RequestContext<'_> {
         while let Some(write) = in_flight(concurrency, read_ts) {
             self.before_deadline("waiting for a write in flight", write.done()).await?;
         }
-        if self.publishes_read_ts {
-            self.publish_read_ts(read_ts);
-        }
         Ok(Ok(()))
     }
 
@@ -277,7 +275,11 @@ impl RequestContext<'_> {
 }
 
 pub(super) fn bypassed_locks(own_writes: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
-    BypassedLocks { own: own_writes.map(|writes| (Timestamp(writes.start_ts), writes.generation)), passed }
+    BypassedLocks {
+        own: own_writes.map(|writes| (Timestamp(writes.start_ts), writes.generation)),
+        passed,
+        commits: Vec::new(),
+    }
 }
 
 pub(super) fn spec(request: &ScanRequest) -> ScanSpec {

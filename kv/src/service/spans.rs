@@ -114,17 +114,26 @@ impl RequestContext<'_> {
 
     /// Scans `spans` as a follower read. Returns `None` if the caller must serve them as a leader read instead.
     async fn scan_spans_as_follower(&self, spans: &[KeyRange], pages: SpanPages) -> Result<Option<Reply>, RegionError> {
-        let Some(snapshot) = self.follower_snapshot(pages.spec.read_ts) else { return self.fall_back_to_leader() };
+        let Some(snapshot) = self.follower_snapshot(pages.spec.read_ts).await else {
+            return self.fall_back_to_leader();
+        };
         check_spans(&snapshot.region, spans)?;
-        let response =
-            self.read_spans(spans.to_vec(), SpanPages { uses_cache: false, ..pages }, Some(snapshot)).await?;
+        let response = self
+            .read_spans(spans.to_vec(), SpanPages { uses_cache: self.read_index.is_some(), ..pages }, Some(snapshot))
+            .await?;
         match response.error {
             Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_on_lock(),
+            // The row cache is no snapshot, so the replica must still be readable.
+            _ if self.inner.store.applied(&self.target).is_none() => self.fall_back_to_leader(),
             _ => Ok(Some(self.mark_as_follower_read(reply(Body::ScanSpans(response))))),
         }
     }
 
-    async fn spans_as_leader(&self, spans: Vec<KeyRange>, pages: SpanPages) -> Result<ScanSpansResponse, RegionError> {
+    async fn spans_as_leader(
+        &self,
+        spans: Vec<KeyRange>,
+        mut pages: SpanPages,
+    ) -> Result<ScanSpansResponse, RegionError> {
         let announce = self.prepare_read(pages.spec.read_ts, |concurrency, ts| {
             spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
         });
@@ -136,6 +145,7 @@ impl RequestContext<'_> {
             None => Box::pin(self.snapshot()).await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
         };
         check_spans(&region, &spans)?;
+        pages.bypassed_locks.commits = self.inner.caches.decided_commits.timestamps();
         self.read_spans(spans, pages, snapshot).await
     }
 

@@ -16,14 +16,15 @@ use crate::{
     Reply,
     client::set_covered_check_ts,
     concurrency::{LeadershipPeriod, MemoryLockGuard},
+    critical_path::PathMark,
     mvcc::{MvccError, Reader},
     planted::Planted,
     txn::{self, PrewriteMode},
 };
 
 use super::{
-    RequestContext, callers::WriteGuard, check_keys, latch_table::LatchGuard, lock_table::ReleaseOnApply,
-    locking::lock_scope_of, proposal::Proposal, read::reply, safe_point::PrewriteGuard,
+    RequestContext, callers::WriteGuard, check_keys, decided_commits::DecidedCommitGuard, latch_table::LatchGuard,
+    lock_table::ReleaseOnApply, locking::lock_scope_of, proposal::Proposal, read::reply, safe_point::PrewriteGuard,
 };
 
 /// Maximum number of locks resolved together, so that their log entry does not delay later entries for long.
@@ -36,6 +37,7 @@ pub(super) struct LatchedSnapshot {
     /// Set for a prewrite. While it is held, garbage collection's search for old locks waits for this write.
     prewrite_guard: Option<PrewriteGuard>,
     write_guard: WriteGuard,
+    decided_commit: Option<DecidedCommitGuard>,
 }
 
 impl RequestContext<'_> {
@@ -67,6 +69,7 @@ impl RequestContext<'_> {
         }
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
         let stage = LatchedSnapshot { prewrite_guard: Some(begun), ..self.latch_and_snapshot(&keys).await? };
+        self.wait_for_grace_period(&stage.snapshot, &keys).await?;
         if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
             let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
@@ -111,7 +114,8 @@ impl RequestContext<'_> {
     }
 
     /// Locks the keys of a 1PC or async commit in memory, and chooses a commit timestamp above every read served by
-    /// this or an earlier leader. Returns no timestamp if the request demands a specific one that is already too low.
+    /// this or an earlier leader. Returns no timestamp if the request demands a specific one that is already too low,
+    /// or if its lock leases have ended.
     async fn lock_keys_in_memory(
         &self,
         snapshot: &RegionSnapshot,
@@ -127,15 +131,12 @@ impl RequestContext<'_> {
             let is_taken = exact > floor && !overtaken && published.take_commit_ts(exact);
             return Ok((is_taken.then_some(exact), published));
         }
-        if request.only_above_floor {
-            let is_free = !self.was_read_since(&published, request.newest_reads)
-                && published.choose_commit_ts(floor) == floor.next();
-            return Ok((is_free.then(|| floor.next()), published));
-        }
+
         let floor = self.min_commit_ts_above_reads(&published, floor, request.newest_reads).await?;
         let commit_ts = published.choose_commit_ts(floor);
         let commit_ts = if self.inner.planted_bug.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
-        Ok((Some(commit_ts), published))
+        let is_in_time = !request.needs_lock_lease || self.is_before_lease_end(request.lock_lease_end);
+        Ok((is_in_time.then_some(commit_ts), published))
     }
 
     /// Returns the transaction whose row lock conflicts with `write`, if any. Returns timestamp zero (an unknown
@@ -186,7 +187,11 @@ impl RequestContext<'_> {
         let (region, version) = (snapshot.region.id, snapshot.region.epoch.version);
         let leadership = LeadershipPeriod { term: snapshot.term, version };
         if !concurrency.is_synced(region, leadership) {
-            concurrency.sync(region, leadership, self.fresh_timestamp().await?);
+            // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
+            match self.is_in_grace_period(snapshot) {
+                true => concurrency.raise(self.fresh_timestamp().await?),
+                false => concurrency.sync(region, leadership, self.fresh_timestamp().await?),
+            }
         }
         Ok(())
     }
@@ -196,9 +201,22 @@ impl RequestContext<'_> {
         if let Err(refused) = self.check_timestamp(Timestamp(request.commit_ts)).await? {
             return Ok(reply(Body::Commit(refuse(refused))));
         }
-        let ends = Some(Timestamp(request.start_ts));
-        let response =
-            self.run_write_command(&request.keys, ends, |reader| txn::commit(reader, &request), refuse).await?;
+        if let Err(fault) = check_order(&request.keys) {
+            return Ok(reply(Body::Commit(refuse(fault.into()))));
+        }
+        let (owner, request) = (Timestamp(request.start_ts), std::sync::Arc::new(request));
+        let mut stage = self.latch_and_snapshot(&request.keys).await?;
+        let (batch, response) = txn::commit(&self.reader(&stage.snapshot), &request)
+            .unwrap_or_else(|fault| (Batch::default(), refuse(fault.into())));
+        let is_decided = request.is_decided || self.inner.planted_bug.has(Planted::ShowUndecidedCommit);
+        let release = if is_decided && !batch.is_empty() {
+            stage.decided_commit = Some(self.inner.caches.decided_commits.register(request.clone()));
+            self.inner.row_locks.release(owner, &request.keys);
+            None
+        } else {
+            self.inner.row_locks.release_on_apply(owner, &request.keys)
+        };
+        self.propose_and_release(stage, batch, None, release).await?;
         if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
             self.inner.caches.pushed_commits.lock().insert(request.start_ts);
         }
@@ -332,7 +350,13 @@ impl RequestContext<'_> {
         let writes = self.begin_write()?;
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, keys.iter().map(|k| k.as_ref()))?;
-        Ok(LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: None, write_guard: writes })
+        Ok(LatchedSnapshot {
+            latch_guard: turn,
+            snapshot,
+            prewrite_guard: None,
+            write_guard: writes,
+            decided_commit: None,
+        })
     }
 
     pub(super) fn reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
@@ -349,12 +373,13 @@ impl RequestContext<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        let LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: begun, write_guard: writes } = stage;
+        let LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: begun, write_guard: writes, decided_commit } =
+            stage;
         let planted = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let then = move |applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
             // this write in flight, and the next row lock owner must find the latches free.
-            drop(published);
+            drop((published, decided_commit));
             drop(turn);
             // A refused write, for example after a split, is retried, so it must keep its row locks.
             if let Some(freed) = freed.filter(|_| applied || planted) {
@@ -376,7 +401,10 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let target = Target { term: Some(snapshot.term), ..self.target };
         let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, then);
-        match self.before_deadline("replicating", proposal).await {
+        let mark = PathMark::now();
+        let outcome = self.before_deadline("replicating", proposal).await;
+        mark.record(u64::from(snapshot.region.peers.len() > 1));
+        match outcome {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Region(error))) => Err(error),
             Ok(Err(ProposeError::Unknown(reason))) => Err(RegionError::outcome_unknown(reason)),

@@ -144,7 +144,7 @@ pub(super) fn prewrite_conflict(
             // mismatch is corruption, unless the leader may have fallen back from 1PC or async commit to two-phase.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
-                && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
+                && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.needs_lock_lease)) =>
             {
                 return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
             }

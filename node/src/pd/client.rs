@@ -14,7 +14,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
-use kv::{Clock, PdError, Spawn, deadlock::Deadlock, row_locks::WaitEdge};
+use kv::{Clock, PdError, Spawn, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
 use parking_lot::{Mutex, RwLock};
 use proto::{
     ClusterId, KeyRange, PROTOCOL_VERSION, Region, StoreId, Timestamp,
@@ -53,9 +53,15 @@ const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The number of extra timestamps that are prefetched with each timestamp request to a remote PD.
 const SPARE_TIMESTAMPS: u32 = 32;
-/// How long a prefetched timestamp may be used after it was requested. This is far shorter than the time for which GC
-/// retains old versions.
-const SPARE_LIFETIME: Duration = Duration::from_millis(50);
+/// How long a prefetched timestamp may be used after it was requested: `SPARE_ROUND_TRIPS` times the duration of that
+/// request, within these bounds. They are far shorter than the time for which GC retains old versions.
+const SPARE_LIFETIME: std::ops::Range<Duration> = Duration::from_millis(50)..Duration::from_millis(800);
+const SPARE_ROUND_TRIPS: u32 = 10;
+/// A caller starts another request for timestamps if the last one has been in flight for this long. Otherwise a
+/// distant PD would cost it up to two round trips.
+const TIMESTAMP_REQUEST_GAP: Duration = Duration::from_millis(4);
+/// Maximum number of concurrent requests for timestamps.
+const MAX_TIMESTAMP_REQUESTS: usize = 16;
 
 /// The network, clock and task spawner of a [`PdClient`].
 #[derive(Clone)]
@@ -119,13 +125,14 @@ enum PdEndpoint {
     There(StoreId, String),
 }
 
-/// The callers that wait for a timestamp. At most one request is in flight; the next one serves all callers that have
-/// queued.
+/// The callers that wait for a timestamp. The next request serves all of them.
 #[derive(Default)]
 struct TimestampQueue {
     waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
-    in_flight: bool,
-    /// The prefetched timestamps that remain from PD's last response, and the time of that request.
+    /// The number of tasks that fetch timestamps, and when one last sent a request.
+    in_flight: usize,
+    last_request: Instant,
+    /// The prefetched timestamps that remain from PD's last response, and the time at which they expire.
     prefetched: (std::ops::Range<u64>, Instant),
 }
 
@@ -240,7 +247,10 @@ impl PdClient {
                 (store, self.with_timeout(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
             }
             PdEndpoint::There(store, address) => {
-                (store, self.call_remote(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?)
+                let mark = PathMark::now();
+                let response = self.call_remote(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?;
+                mark.record(1);
+                (store, response)
             }
         };
         match &response.error {
@@ -457,9 +467,10 @@ impl PdClient {
                 let mut queue = self.inner.timestamps.lock();
                 let count = queue.waiting.len().min((pd::tso::MAX_COUNT - SPARE_TIMESTAMPS) as usize);
                 if count == 0 {
-                    queue.in_flight = false;
+                    queue.in_flight -= 1;
                     return;
                 }
+                queue.last_request = self.inner.drivers.clock.now();
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
             let (count, spare, requested_at) =
@@ -469,7 +480,12 @@ impl PdClient {
                     // The waiting callers get the newest timestamps of the batch. The older ones are kept as prefetched
                     // timestamps for `spare_timestamp`.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
-                    self.inner.timestamps.lock().prefetched = (first..first + spare, requested_at);
+                    let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
+                    let expiry = requested_at + lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
+                    let prefetched = &mut self.inner.timestamps.lock().prefetched;
+                    if first >= prefetched.0.end {
+                        *prefetched = (first..first + spare, expiry);
+                    }
                     Ok(first + spare - 1)
                 }
                 Ok(_) => Err(unexpected_response()),
@@ -503,23 +519,32 @@ impl kv::Pd for PdClient {
             return Ok(timestamp);
         }
         let (sender, answer) = oneshot::channel();
-        let idle = {
+        let starts_request = {
             let mut queue = self.inner.timestamps.lock();
             queue.waiting.push(sender);
-            !std::mem::replace(&mut queue.in_flight, true)
+            let now = self.inner.drivers.clock.now();
+            let is_slow = now.since(queue.last_request) >= TIMESTAMP_REQUEST_GAP;
+            let starts_request = queue.in_flight == 0 || (is_slow && queue.in_flight < MAX_TIMESTAMP_REQUESTS);
+            if starts_request {
+                (queue.in_flight, queue.last_request) = (queue.in_flight + 1, now);
+            }
+            starts_request
         };
-        if idle {
+        if starts_request {
             self.inner.drivers.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
         }
-        answer.await.unwrap_or_else(|_| Err(PdError::Unavailable("this node is stopping".into())))
+        let mark = PathMark::now();
+        let answer = answer.await;
+        mark.record(u64::from(self.is_remote()));
+        answer.unwrap_or_else(|_| Err(PdError::Unavailable("this node is stopping".into())))
     }
 
     fn spare_timestamp(&self) -> Option<Timestamp> {
         if let Some(spare_ts) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
             return Some(spare_ts);
         }
-        let (spare, requested_at) = &mut self.inner.timestamps.lock().prefetched;
-        spare.next().filter(|_| self.inner.drivers.clock.now().since(*requested_at) < SPARE_LIFETIME).map(Timestamp)
+        let (spare, expiry) = &mut self.inner.timestamps.lock().prefetched;
+        spare.next().filter(|_| self.inner.drivers.clock.now() < *expiry).map(Timestamp)
     }
 
     fn is_remote(&self) -> bool {

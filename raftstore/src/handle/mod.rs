@@ -32,9 +32,9 @@ use crate::{
 };
 use inbox::InboxRejection;
 pub use inbox::{together, wake_together};
-pub use shared::Leadership;
 use shared::ReplicaShared;
 pub(crate) use shared::Shared;
+pub use shared::{Leadership, Tenure};
 
 /// The backoff suggested to a caller when the store's inbox is full.
 const BUSY_BACKOFF_MS: u64 = 20;
@@ -142,6 +142,14 @@ impl StoreHandle {
         self.shared.replicas.with(target.region, inspect)?
     }
 
+    /// Postpones the hibernation of a region whose leader lease this store holds, so that the lease is renewed.
+    pub fn keep_awake(&self, target: &Target) {
+        if self.leased(target).is_some() {
+            // A ReadIndex restarts the leader's idle count. Its answer is not needed.
+            drop(self.shared.submit_request(|ticket| Event::Read(ticket, *target)));
+        }
+    }
+
     /// Takes a linearizable snapshot: at once under the lease, or else after a quorum has confirmed the leader
     /// (ReadIndex). Returns within one or two election timeouts.
     pub async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError> {
@@ -173,18 +181,48 @@ impl StoreHandle {
         Ok(RegionSnapshot { engine, region: view.region.clone(), term, applied })
     }
 
+    /// Returns since when this store has led the region's keys. A region without a replica here counts as just elected.
+    pub fn tenure(&self, region: RegionId) -> Tenure {
+        let tenure = self.shared.replicas.with(region, |replica| replica.tenure.lock().clone());
+        tenure.unwrap_or_else(|| Tenure { elected_at: Some(self.shared.clock.now()), last_merge: None })
+    }
+
     /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
     pub async fn settled(&self, region: RegionId) {
-        self.shared.replicas.wait_until_settled(region).await;
+        self.shared.replicas.wait_until(region, |view, _| view.leader.is_some() && !view.merging).await;
+    }
+
+    /// Waits until the local replica has applied `index`, or until it is removed.
+    pub async fn wait_applied(&self, region: RegionId, index: LogIndex) {
+        self.shared.replicas.wait_until(region, |_, applied| applied >= index).await;
+    }
+
+    /// Sends the delayed entries and the commit index of `regions` to their followers on `store` at once.
+    pub fn send_commit_index(&self, store: StoreId, regions: Vec<RegionId>) {
+        // A stopping store leads nothing, so the error can be ignored.
+        let _ = self.shared.inbox.push(Event::SendCommitIndex(store, regions));
     }
 
     /// Returns an engine snapshot for a follower read at the timestamp `at`. It has every write that is visible at
     /// `at`, but may lack later ones. Returns `None` unless the replica is known to have caught up to `at`.
     pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
+        self.replica_snapshot(target, |replica| has_resolved(&self.shared.config, replica, at))
+    }
+
+    /// Returns an engine snapshot of the local replica, which need not lead, if it has applied `index`.
+    pub fn applied_snapshot(&self, target: &Target, index: LogIndex) -> Option<RegionSnapshot> {
+        self.replica_snapshot(target, |replica| replica.applied() >= index)
+    }
+
+    fn replica_snapshot(
+        &self,
+        target: &Target,
+        has_caught_up: impl Fn(&ReplicaShared) -> bool,
+    ) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view();
         let config = &self.shared.config;
-        if !is_readable(config, &before, target) || !has_resolved(config, &replica, at) {
+        if !is_readable(config, &before, target) || !has_caught_up(&replica) {
             return None;
         }
         let applied = replica.applied();
@@ -198,13 +236,13 @@ impl StoreHandle {
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
     }
 
-    /// Returns the region's metadata if the local engine now has every write of it that is visible at `at`. Like
-    /// [`StoreHandle::past_snapshot`], for a read of a cache, which must call it before and after it reads.
-    pub fn past_region(&self, target: &Target, at: Timestamp) -> Option<Arc<Region>> {
+    /// Returns the local replica's state and applied index, unless it has another epoch, is being merged or installs a
+    /// snapshot. A read of a cache must call it before and after it reads.
+    pub fn applied(&self, target: &Target) -> Option<(Arc<ReplicaView>, LogIndex)> {
         let config = &self.shared.config;
         let inspect = |replica: &ReplicaShared| {
             let view = replica.view();
-            (is_readable(config, &view, target) && has_resolved(config, replica, at)).then(|| view.region.clone())
+            is_readable(config, &view, target).then(|| (view, replica.applied()))
         };
         self.shared.replicas.with(target.region, inspect)?
     }
@@ -532,7 +570,7 @@ impl StoreHandle {
     /// lease before TimeoutNow lets another peer take over.
     pub fn answer(&self, effects: &mut Effects) {
         for seen in effects.seen.drain(..) {
-            self.shared.replicas.publish(seen);
+            self.shared.replicas.publish(seen, &*self.shared.clock);
         }
         // Record merges before removals, so that callers are redirected to the target instead of getting
         // RegionNotFound.

@@ -53,6 +53,36 @@ impl Leadership {
     const NONE: Leadership = Leadership { role: Role::Follower, term: Term(0), leader: None, serves: false };
 }
 
+/// Since when a leader has had its keys. Any other store that served them had stopped by then.
+#[derive(Clone, Debug, Default)]
+pub struct Tenure {
+    /// When the replica last became the leader. `None` for a new cluster's first leaders, which have no predecessor.
+    pub elected_at: Option<Instant>,
+    /// When a merge last added keys to the region, and a range with all keys added in the second up to then.
+    pub last_merge: Option<(Instant, proto::KeyRange)>,
+}
+
+impl Tenure {
+    fn update(&mut self, before: Option<&ReplicaView>, view: &ReplicaView, clock: &dyn MonotonicClock) {
+        if view.role == Role::Leader && before.is_none_or(|before| (before.role, before.term) != (view.role, view.term))
+        {
+            let is_founder = view.term.0 == crate::keys::INITIAL.term.0 + 1 && view.region.epoch.version <= 1;
+            self.elected_at = (!is_founder).then(|| clock.now());
+        }
+        if let Some(old) = before.map(|before| &before.region.range).filter(|old| !old.covers(&view.region.range)) {
+            let (now, mut keys) = (clock.now(), view.region.range.clone());
+            if self.last_merge.as_ref().is_none_or(|(at, _)| now.since(*at).as_secs() >= 1) {
+                if keys.start == old.start {
+                    keys.start = old.end.clone();
+                } else if keys.end == old.end {
+                    keys.end = old.start.clone();
+                }
+            }
+            self.last_merge = Some((now, keys));
+        }
+    }
+}
+
 /// The published state of one replica.
 pub(crate) struct ReplicaShared {
     /// The replica's last published state. It uses a lock and not an `ArcSwap`, because it is replaced at every lease
@@ -61,11 +91,13 @@ pub(crate) struct ReplicaShared {
     /// The channel that notifies subscribers of this region's leader changes. It is unset until the first subscription,
     /// and outlives the replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
-    /// Notified when the view changes or the replica is removed.
+    /// Notified when the view or the applied index changes, or the replica is removed.
     changed: Notify,
     applied: AtomicU64,
     committed: AtomicU64,
     progress: Mutex<Vec<PeerProgress>>,
+    /// Updated before `view`, so that it is never older than a snapshot of the region.
+    pub(super) tenure: Mutex<Tenure>,
     resolved: Mutex<ResolvedTsState>,
 }
 
@@ -83,6 +115,7 @@ impl ReplicaShared {
             applied: AtomicU64::new(seen.applied.0),
             committed: AtomicU64::new(seen.committed.0),
             progress: Mutex::new(seen.progress),
+            tenure: Mutex::default(),
             resolved: Mutex::default(),
         }
     }
@@ -123,6 +156,9 @@ impl ReplicaShared {
         };
         let before = self.view();
         if *before == view {
+            if applies {
+                self.changed.notify_waiters();
+            }
             return moved || followed;
         }
         let view = Arc::new(view);
@@ -225,11 +261,13 @@ impl ReplicaRegistry {
     }
 
     /// Publishes a replica's state after a batch of events, adding the replica if it is new.
-    pub(crate) fn publish(&self, seen: ReplicaObservation) {
+    pub(crate) fn publish(&self, seen: ReplicaObservation, clock: &dyn MonotonicClock) {
         let region = seen.view.region.id;
         let awake = is_awake_leader(&seen.view);
         if let Some(existing) = self.get(region) {
-            if is_awake_leader(&existing.view()) != awake {
+            let before = existing.view();
+            existing.tenure.lock().update(Some(&before), &seen.view, clock);
+            if is_awake_leader(&before) != awake {
                 let mut led_regions = self.led_awake.lock();
                 if awake {
                     led_regions.insert(region)
@@ -249,6 +287,7 @@ impl ReplicaRegistry {
         }
         let watched = self.leadership_watches.lock();
         let replica = ReplicaShared::new(seen);
+        replica.tenure.lock().update(None, &replica.view(), clock);
         if let Some(sender) = watched.get(&region) {
             replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
@@ -272,17 +311,13 @@ impl ReplicaRegistry {
         None
     }
 
-    /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
-    pub(crate) async fn wait_until_settled(&self, region: RegionId) {
+    /// Waits until the local replica's view and applied index satisfy `condition`, or until it is removed.
+    pub(crate) async fn wait_until(&self, region: RegionId, condition: impl Fn(&ReplicaView, LogIndex) -> bool) {
         while let Some(replica) = self.get(region) {
             let mut changed = pin!(replica.changed.notified());
             changed.as_mut().enable();
             let here = self.get(region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
-            let settled = {
-                let view = replica.view();
-                view.leader.is_some() && !view.merging
-            };
-            if settled || !here {
+            if condition(&replica.view(), replica.applied()) || !here {
                 return;
             }
             changed.await;

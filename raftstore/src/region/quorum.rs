@@ -24,6 +24,18 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
+    /// Sends the commit index to the follower on `store`, which would otherwise learn it with the next entry or
+    /// heartbeat. Does nothing if the follower has confirmed that index, or is being probed.
+    pub(crate) fn send_commit_index(&mut self, store: StoreId) {
+        let Some(peer) = self.region.peer_on(store).filter(|peer| peer.id != self.peer.id) else { return };
+        let committed = self.node.raft.raft_log.committed;
+        let is_behind =
+            |progress: &Progress| progress.state == ProgressState::Replicate && progress.committed_index < committed;
+        if self.is_leader() && self.node.raft.prs().get(peer.id.0).is_some_and(is_behind) {
+            self.node.raft.send_append(peer.id.0);
+        }
+    }
+
     /// Returns whether appends to the follower on `store` may be delayed and batched. They may if the followers ranked
     /// before it (lower `rank`) already form a quorum with the leader. They are never delayed during a split, merge,
     /// membership change or leader transfer.

@@ -10,7 +10,7 @@
 //! The followers whose acknowledgements last completed a quorum are *prompt*, and get each append at once. The others
 //! are *spare*, and get at most one batch per pause (`StoreConfig::spare_pause`). If a prompt follower stalls, a spare
 //! one answers first and takes its place, which delays a commit by at most one pause. Messages other than appends are
-//! never delayed.
+//! never delayed, and a read that waits on a spare follower ends its pause.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -60,6 +60,11 @@ impl DeferredAppends {
         lane.bytes += message.message.len();
         lane.messages.push(message);
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
+    }
+
+    /// Makes the messages for `store` due at once, with those that are queued before the next `take_due`.
+    pub(super) fn end_pause(&mut self, store: StoreId) {
+        self.queues.entry(store).or_default().pause_ends = None;
     }
 
     /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new

@@ -264,6 +264,7 @@ impl StoreCore {
             Event::Damaged => self.liveness.set_damaged(self.config.store, true),
             Event::Unreadable(region) => self.evict_unreadable_leader(now, region),
             Event::Resolve(ts, regions) => self.broadcast_resolved_ts(now, ts, &regions, out),
+            Event::SendCommitIndex(store, regions) => self.send_commit_index(store, &regions),
         }
     }
 
@@ -313,6 +314,15 @@ impl StoreCore {
         let replica = self.replicas.get_mut(&region)?;
         self.dirty.insert(region);
         Some(replica)
+    }
+
+    fn send_commit_index(&mut self, store: StoreId, regions: &[RegionId]) {
+        self.deferred_appends.end_pause(store);
+        for region in regions {
+            if let Some(replica) = self.touch_replica(*region) {
+                replica.send_commit_index(store);
+            }
+        }
     }
 
     fn report_unreachable(&mut self, store: StoreId) {

@@ -89,8 +89,13 @@ impl CatalogChanges {
                 |text: &String| text.starts_with("COMMENT ON CONSTRAINT ") || text.ends_with(" NOT VALID");
             object.kind == ObjectKind::Type && object.statements.iter().any(is_annotation)
         };
+        // An older build lacks the column of `flaredb.statements` that the view `pg_stat_statements` selects.
+        let shows_round_trips = |object: &Object| {
+            object.extension.is_some() && object.statements.iter().any(|text| text.contains("sequential_round_trips"))
+        };
         let roles = self.roles.as_deref();
         let uses = [
+            (Feature::ExtendedObjects, self.put_objects.iter().any(shows_round_trips)),
             (Feature::ExtendedObjects, self.put_objects.iter().any(annotates_constraint)),
             (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
             (Feature::ExtensionTypes, self.put_objects.iter().any(is_new_type)),

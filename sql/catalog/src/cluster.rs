@@ -250,4 +250,5 @@ const STATEMENTS: &[ColumnSpec] = &[
     ("mean_ms", PgType::Float8),
     ("stddev_ms", PgType::Float8),
     ("search_path", Text),
+    ("sequential_round_trips", Int8),
 ];

@@ -1,15 +1,18 @@
-//! Sequence descriptors, and the arithmetic that advances a sequence. Pure logic, without I/O.
+//! Sequence descriptors. Pure logic, without I/O.
 //!
 //! ```text
 //!   descriptor   limits, increment, cache …    changed by DDL, and published like a table descriptor
 //!   value        last_value, is_called         stored under the descriptor's value id; changed by nextval and setval
 //! ```
 //!
-//! A sequence's value is never rolled back: it is updated in separate transactions ([`super::store`]), which can
-//! reserve many values at once. ALTER SEQUENCE … RESTART can be rolled back, because it stores the new value under a
+//! A sequence's value is never rolled back: it is updated outside of the session's transaction
+//! ([`super::store::sequence`]). ALTER SEQUENCE … RESTART can be rolled back, because it stores the new value under a
 //! new id.
 
 use std::sync::Arc;
+
+use kv::sequence::{Block, Value};
+use proto::wire::SequenceDefinition;
 
 use crate::{
     error::{SqlError, SqlResult, SqlState},
@@ -74,37 +77,6 @@ pub struct Options {
 /// A reference-counted sequence descriptor.
 pub type Sequence = Arc<SequenceDescriptor>;
 
-/// The current state of a sequence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Value {
-    /// The last value returned, or the next value to return if `called` is false.
-    pub last: i64,
-    /// Whether `nextval` has already returned `last` (PostgreSQL's `is_called`).
-    pub called: bool,
-}
-
-/// A run of consecutive sequence values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Block {
-    /// The first sequence value of this reserved block.
-    pub first: i64,
-    /// The step between the sequence values of this block.
-    pub increment: i64,
-    /// The number of sequence values in this block; at least 1.
-    pub count: u64,
-}
-
-impl Block {
-    /// Iterates over the block's sequence values, in order.
-    pub fn values(self) -> impl Iterator<Item = i64> {
-        (0..self.count).map(move |at| self.value_at(at))
-    }
-    fn value_at(self, at: u64) -> i64 {
-        // The value lies within the sequence's limits, so the cast cannot overflow.
-        (i128::from(self.first) + i128::from(self.increment) * i128::from(at)) as i64
-    }
-}
-
 impl SequenceDescriptor {
     /// Returns the state before the first `nextval`.
     pub fn beginning(&self) -> Value {
@@ -114,30 +86,22 @@ impl SequenceDescriptor {
     /// Returns up to `count` values after `value` (fewer if the limit comes first), and the new state. Fails with
     /// 2200H if a sequence without CYCLE has reached its limit.
     pub fn advance(&self, value: Value, count: u64) -> SqlResult<(Block, Value)> {
-        let Options { increment, min, max, .. } = self.options;
-        let first = if value.called { self.value_after(value.last)? } else { value.last };
-        let room =
-            if increment > 0 { i128::from(max) - i128::from(first) } else { i128::from(first) - i128::from(min) };
-        let fits = room / i128::from(increment.unsigned_abs()) + 1;
-        let count = u64::try_from(fits).unwrap_or(u64::MAX).min(count).max(1);
-        let block = Block { first, increment, count };
-        Ok((block, Value { last: block.value_at(count - 1), called: true }))
+        let block = value.next_block(&self.definition(), count).ok_or_else(|| self.limit_error())?;
+        Ok((block, block.end()))
     }
 
-    fn value_after(&self, last: i64) -> SqlResult<i64> {
+    /// Returns the options that decide which value follows which.
+    pub(crate) fn definition(&self) -> SequenceDefinition {
         let Options { increment, min, max, cycle, .. } = self.options;
-        if let Some(next) = last.checked_add(increment).filter(|next| (min..=max).contains(next)) {
-            return Ok(next);
-        }
-        match (cycle, increment > 0) {
-            (true, true) => Ok(min),
-            (true, false) => Ok(max),
-            (false, up) => {
-                let (side, limit) = if up { ("maximum", max) } else { ("minimum", min) };
-                let message = format!("nextval: reached {side} value of sequence \"{}\" ({limit})", self.name);
-                Err(SqlError::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message))
-            }
-        }
+        SequenceDefinition { first: self.first, increment, min, max, cycle }
+    }
+
+    /// Builds the error of `nextval` at the sequence's limit (2200H).
+    pub(crate) fn limit_error(&self) -> SqlError {
+        let Options { increment, min, max, .. } = self.options;
+        let (side, limit) = if increment > 0 { ("maximum", max) } else { ("minimum", min) };
+        let message = format!("nextval: reached {side} value of sequence \"{}\" ({limit})", self.name);
+        SqlError::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message)
     }
 
     /// Checks a value for `setval`. Fails with 22003 if it is out of bounds.

@@ -34,6 +34,7 @@ impl Executor {
     /// Creates an executor without reading anything. `reader` is the statement's view of the data, and `demand` says
     /// how many rows the caller will request.
     pub fn new(plan: Arc<Plan>, parameters: Vec<Value>, reader: Reader, spill: SpillSpace, demand: Demand) -> Self {
+        let reader = reader.expecting_reads(&plan.read_ranges);
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
         Executor { plan, root: Input::default(), pending_start: Some(demand), reversible_root: None, state }
     }

@@ -1,17 +1,14 @@
 //! `nextval`, `currval`, `lastval` and `setval` at run time.
 //!
 //! ```text
-//!   nextval ──► Sequences (a session: currval, lastval) ──► Pools (a node) ── a transaction of its own ──► the sequence's value
+//!   nextval ──► Sequences (a session: currval, lastval) ──► with CACHE: Pools (a node) ──► the sequence's leader
 //! ```
 //!
-//! A node runs at most one reservation per sequence at a time. It reserves as many values as all waiters need, or CACHE
-//! values if that is more, so concurrent sessions share a commit. Without CACHE a node keeps no values: they are issued
-//! in request order across all nodes, and `setval` takes effect at once. Cached values are lost when the node stops.
+//! Without CACHE a node keeps no values. Each call asks the leader ([`kv::sequence`]), so values are issued in request
+//! order across all nodes, and `setval` takes effect at once. Cached values are lost when the node stops.
 //!
-//! For a heavily used sequence, some values are committed in advance, and the Raft leader of the sequence's key hands
-//! them out from memory ([`kv::Tickets`]). They are still issued in request order.
-//!
-//! A statement that calls `nextval` many times reserves ahead, and returns the unused values at its end.
+//! A statement that knows how many values it needs draws them in one request. Any other statement guesses once it has
+//! called `nextval` many times. Both give unused values back at their end.
 //!
 //! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. The gateway grants that
 //! mode locally, without a message to another node.
@@ -34,7 +31,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
     shared_map::SharedMap,
-    store,
+    store::sequence::{self as store, Draw},
     table_locks::Mode,
 };
 use lru::LruCache;
@@ -51,40 +48,13 @@ const MAX_RESERVED: u64 = 100_000;
 /// Each batch is as large as the number of calls so far, up to `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
 
-/// How many extra values of a heavily used sequence are reserved at a time, like PostgreSQL's `SEQ_LOG_VALS`. The Raft
-/// leader hands them out from memory, so a leader change leaves a gap in the sequence.
-const SPARE_VALUES: u64 = 32;
-/// A sequence counts as heavily used once this node has recently reserved values of it this many times. Extra values
-/// are then reserved in advance.
-const BUSY_RESERVATIONS: u64 = 128;
-/// The decay interval of a sequence's count of recent reservations. The count drops by one for each such interval that
-/// passes without a reservation.
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A leaky bucket that measures how often this node reserves values of a sequence.
-#[derive(Default)]
-struct ReservationRate {
-    count: u64,
-    /// When this node last reserved values of the sequence, in milliseconds by PD's clock.
-    last_ms: u64,
-}
-
-impl ReservationRate {
-    /// Counts a reservation, and returns whether the sequence is busy.
-    fn record(&mut self, now_ms: u64) -> bool {
-        let pause_ms = now_ms.saturating_sub(std::mem::replace(&mut self.last_ms, now_ms));
-        let leaked = pause_ms / BUSY_INTERVAL.as_millis() as u64;
-        self.count = (self.count.saturating_sub(leaked) + 1).min(2 * BUSY_RESERVATIONS);
-        self.count >= BUSY_RESERVATIONS
-    }
-}
-
 /// Values of one sequence that this node has reserved.
 #[derive(Default)]
 struct Pool {
     values: Mutex<VecDeque<i64>>,
     demand: AtomicU64,
-    reservation_rate: tokio::sync::Mutex<ReservationRate>,
+    /// Held during a draw, which serves all sessions that wait.
+    draw_lock: tokio::sync::Mutex<()>,
 }
 
 /// Subtracts a request from the pool's `demand` count when the request completes or is cancelled.
@@ -138,21 +108,27 @@ impl Pools {
         Arc::clone(pools.get_or_insert((sequence.value_id, sequence.version), Arc::default))
     }
 
-    async fn take(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
-        let pool = self.pool(sequence);
+    /// Returns `count` values, for a statement that needs at least `expected_count` from now on.
+    async fn take(&self, sequence: &Sequence, count: usize, expected_count: u64) -> SqlResult<Vec<i64>> {
         let mut values = Vec::with_capacity(count);
+        // Waiting for another session's request would cost a second round trip. Only transactions are worth sharing.
+        if sequence.options.cache == 1 && self.client.leaders_serve_sequences() {
+            while values.len() < count {
+                values.extend(store::draw(&self.client, sequence, (count - values.len()) as u64).await?.block.values());
+            }
+            return Ok(values);
+        }
+        let pool = self.pool(sequence);
         pool.demand.fetch_add(count as u64, Ordering::Relaxed);
         let _waiting = DemandGuard(&pool, count as u64);
         while !pool.take(&mut values, count) {
-            let mut rate = pool.reservation_rate.lock().await;
+            let _draw_guard = pool.draw_lock.lock().await;
             if pool.take(&mut values, count) {
                 break;
             }
             let reserve_count = pool.demand.load(Ordering::Relaxed).max(count as u64) - values.len() as u64;
-            let reserve_count = reserve_count.max(sequence.options.cache as u64).min(MAX_RESERVED);
-            let is_busy = rate.record(self.client.recent_timestamp(BUSY_INTERVAL / 4).await?.physical_ms());
-            let spare = if is_busy && sequence.options.cache == 1 { SPARE_VALUES } else { 0 };
-            let block = store::reserve_with_spare(&self.client, sequence, reserve_count, spare).await?;
+            let reserve_count = reserve_count.max(expected_count).next_multiple_of(sequence.options.cache as u64);
+            let block = store::draw(&self.client, sequence, reserve_count.min(MAX_RESERVED)).await?.block;
             pool.values.lock().extend(block.values());
         }
         Ok(values)
@@ -160,7 +136,7 @@ impl Pools {
 
     async fn set(&self, sequence: &Sequence, value: i64, called: bool) -> SqlResult<()> {
         let pool = self.pool(sequence);
-        let _reserving = pool.reservation_rate.lock().await;
+        let _draw_guard = pool.draw_lock.lock().await;
         store::set_value(&self.client, sequence, value, called).await?;
         pool.values.lock().clear();
         Ok(())
@@ -173,6 +149,8 @@ pub struct Sequences {
     session_values: Mutex<SessionValues>,
     /// Whether the running statement is in a read-only transaction.
     read_only: AtomicBool,
+    /// See [`Sequences::expect_calls`].
+    expected_calls: AtomicU64,
     lock_owner: Mutex<Option<LockOwner>>,
     lock_timeout: Mutex<Option<Duration>>,
 }
@@ -201,12 +179,12 @@ pub struct CurrentValues {
 struct SessionValues {
     current: CurrentValues,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
-    prefetched: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
+    prefetched: BTreeMap<u32, (Sequence, Draw, VecDeque<i64>)>,
 }
 
 impl SessionValues {
     fn prefetched_values(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
-        let (cached_sequence, values) = self.prefetched.get_mut(&sequence.id)?;
+        let (cached_sequence, _, values) = self.prefetched.get_mut(&sequence.id)?;
         ((cached_sequence.value_id, &cached_sequence.options) == (sequence.value_id, &sequence.options))
             .then_some(values)
     }
@@ -225,6 +203,7 @@ impl Sequences {
             pools,
             session_values: Mutex::default(),
             read_only: AtomicBool::default(),
+            expected_calls: AtomicU64::default(),
             lock_owner: Mutex::default(),
             lock_timeout: Mutex::default(),
         }
@@ -293,7 +272,8 @@ impl Sequences {
             .map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
         if values.len() < count {
-            values.extend(Box::pin(self.pools.take(sequence, count - values.len())).await?);
+            let expected_count = self.expected_calls.load(Ordering::Relaxed);
+            values.extend(Box::pin(self.pools.take(sequence, count - values.len(), expected_count)).await?);
         }
         if let Some(last) = values.last() {
             let mut seen = self.session_values.lock();
@@ -303,18 +283,27 @@ impl Sequences {
         Ok(values)
     }
 
-    /// Runs `nextval` for a statement that has already called it `calls` times. After many calls, values are reserved
-    /// in batches, so call [`Sequences::give_back`] at the statement's end to return the unused ones.
+    /// Announces that each `nextval` from now on is the first of `count` calls for its sequence; 0 if that is unknown.
+    pub fn expect_calls(&self, count: u64) {
+        self.expected_calls.store(count, Ordering::Relaxed);
+    }
+
+    /// Runs `nextval` for a statement that has already called it `calls` times. Values may be drawn in batches, so call
+    /// [`Sequences::give_back`] at the statement's end to return the unused ones.
     pub async fn next_of_many(&self, sequence: &Sequence, calls: u64) -> SqlResult<i64> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
-        let is_plain = sequence.options.cache == 1 && !sequence.options.cycle;
-        if is_plain
-            && calls >= AHEAD.start
+        let count = match self.expected_calls.load(Ordering::Relaxed) {
+            0 if calls >= AHEAD.start && !sequence.options.cycle => calls.min(AHEAD.end),
+            count => count.min(MAX_RESERVED),
+        };
+        if count > 1
+            && sequence.options.cache == 1
             && self.session_values.lock().prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty())
         {
-            let block = Box::pin(store::reserve(&self.pools.client, sequence, calls.min(AHEAD.end))).await?;
-            self.session_values.lock().prefetched.insert(sequence.id, (Arc::clone(sequence), block.values().collect()));
+            let draw = store::draw(&self.pools.client, sequence, count).await?;
+            let batch = (Arc::clone(sequence), draw, draw.block.values().collect());
+            self.session_values.lock().prefetched.insert(sequence.id, batch);
         }
         self.next_values(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
@@ -324,10 +313,11 @@ impl Sequences {
     pub fn give_back(&self) -> impl Future<Output = ()> {
         let ahead = std::mem::take(&mut self.session_values.lock().prefetched);
         async move {
-            for (sequence, values) in ahead.into_values() {
-                let used = values.front().and_then(|next| next.checked_sub(sequence.options.increment));
-                let Some((used, reserved)) = used.zip(values.back().copied()) else { continue };
-                if let Err(error) = store::give_back(&self.pools.client, &sequence, used, reserved).await {
+            for (sequence, draw, values) in ahead.into_values() {
+                if !values.is_empty()
+                    && let Err(error) =
+                        Box::pin(store::give_back(&self.pools.client, &sequence, draw, values.len() as u64)).await
+                {
                     tracing::debug!(sequence = sequence.name, %error, "values were not given back");
                 }
             }
@@ -336,9 +326,9 @@ impl Sequences {
 
     /// Returns a sequence's latest state, ignoring the snapshot of `txn` because sequences are not transactional. Only
     /// an AS OF SYSTEM TIME transaction reads the state at its snapshot.
-    pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
+    pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<kv::sequence::Value> {
         if txn.is_historical() {
-            return store::sequence_value(txn, sequence).await;
+            return store::stored_value(txn, sequence).await;
         }
         let sequence = &self.lock(sequence, Mode::AccessShare).await?;
         self.give_back().await;
@@ -348,6 +338,7 @@ impl Sequences {
     /// Discards the sequence values that an interrupted statement reserved in advance. Called when a statement begins.
     pub fn forget_ahead(&self) {
         self.session_values.lock().prefetched.clear();
+        self.expect_calls(0);
     }
 
     /// Implements `currval`. Fails with 55000 if the session has not called `nextval` on this sequence yet.
@@ -398,18 +389,4 @@ impl Sequences {
 
 fn not_yet_defined_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_sequence_stays_busy_over_a_short_pause() {
-        let mut rate = ReservationRate::default();
-        assert!(!(0..1000).any(|step| rate.record(step * 100)), "ten values a second leave no gaps");
-        assert_eq!((0..300).filter(|step| !rate.record(100_000 + step)).count(), 127);
-        assert!(rate.record(105_000));
-        assert!(!rate.record(125_000));
-    }
 }

@@ -56,11 +56,20 @@ impl Statements {
         (sql, search_path): (&str, &str),
         rows: u64,
         time: Duration,
+        sequential_round_trips: u64,
     ) {
         let (text, mut hasher) = (normalise::with_parameters(sql.trim()), DefaultHasher::new());
         text.hash(&mut hasher);
         let (query_id, ms) = (hasher.finish().cast_signed(), time.as_secs_f64() * 1000.0);
-        let run = StatementStatus { calls: 1, rows, mean_ms: ms, min_ms: ms, max_ms: ms, ..StatementStatus::default() };
+        let run = StatementStatus {
+            calls: 1,
+            rows,
+            sequential_round_trips,
+            mean_ms: ms,
+            min_ms: ms,
+            max_ms: ms,
+            ..StatementStatus::default()
+        };
         let new = || {
             let query = pg::without_passwords(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
             let search_path = search_path[..search_path.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
@@ -113,6 +122,7 @@ fn merge(status: &mut StatementStatus, more: &StatementStatus) {
     status.mean_ms += distance * added / (before + added);
     (status.min_ms, status.max_ms) = (status.min_ms.min(more.min_ms), status.max_ms.max(more.max_ms));
     (status.calls, status.rows) = (status.calls + more.calls, status.rows + more.rows);
+    status.sequential_round_trips += more.sequential_round_trips;
 }
 
 #[cfg(test)]
@@ -123,12 +133,19 @@ mod tests {
     fn runs_with_other_constants_add_up_and_are_reset_by_role() {
         let statements = Statements::default();
         for (role, constant, ms) in [(10, "1", 2), (10, "'x'", 4), (10, "2.5", 9), (11, "1", 1)] {
-            statements.record((role, 5), (&format!("SELECT $1, {constant}"), "public"), 3, Duration::from_millis(ms));
+            statements.record(
+                (role, 5),
+                (&format!("SELECT $1, {constant}"), "public"),
+                3,
+                Duration::from_millis(ms),
+                2,
+            );
         }
         let of_role = |role_oid, reset| statements.answer(&StatementsRequest { role_oid, reset, ..Default::default() });
         let [found] = &of_role(10, false)[..] else { panic!("one statement") };
         assert_eq!((found.query.as_str(), found.calls, found.rows), ("SELECT $1, $2", 3, 9));
         assert_eq!([found.min_ms, found.mean_ms, found.max_ms, found.squares].map(f64::round), [2.0, 5.0, 9.0, 26.0]);
+        assert_eq!(found.sequential_round_trips, 6);
         of_role(10, true);
         assert_eq!(Vec::from_iter(of_role(0, false).iter().map(|left| left.role_oid)), [11]);
     }

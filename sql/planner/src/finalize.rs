@@ -17,7 +17,18 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
     let mut numbering = PlanNumberer { sublinks, subplans, node_count: 0 };
     numbering.visit(&mut root);
     ctes.iter_mut().for_each(|cte| numbering.visit(&mut cte.root));
-    Plan { root, output, columns, subplans: numbering.subplans, ctes, node_count: numbering.node_count }
+    let PlanNumberer { subplans, node_count, .. } = numbering;
+    let plan = Plan {
+        root,
+        output,
+        columns,
+        subplans,
+        ctes,
+        node_count,
+        read_ranges: Default::default(),
+        nextval_batch_node: None,
+    };
+    Plan { read_ranges: plan.collect_read_ranges().into(), nextval_batch_node: plan.find_nextval_batch_node(), ..plan }
 }
 
 /// Returns an empty subplan. It stands in for a subquery that was optimised away, so that the later subplan ids stay

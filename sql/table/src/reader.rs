@@ -126,9 +126,15 @@ impl Reader {
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
         fresh
     }
-    /// Marks this reader's reads as part of a long series at its snapshot; see [`kv::Txn::repeating`].
-    pub fn repeating(self) -> Self {
-        Reader { main_txn: self.main_txn.repeating(), ..self }
+    /// Announces a statement's reads of ordinary tables; see [`kv::Txn::expect_reads`].
+    pub fn expecting_reads(mut self, ranges: &Arc<[proto::KeyRange]>) -> Self {
+        self.main_txn.expect_reads(ranges);
+        self
+    }
+    /// Lets the statements of a function share a read barrier; see [`kv::Txn::share_barrier`].
+    pub fn sharing_barrier(mut self, shared: &mut Option<kv::ReadBarrier>, catalog_version: u64) -> Self {
+        self.main_txn.share_barrier(shared, catalog_version);
+        self
     }
     /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read the rows that
     /// it writes itself.

@@ -41,6 +41,7 @@ use crate::{
         large::SpillingApplication,
         register::Register,
         row_locks::RowLockWorkload,
+        sequence::SequenceWorkload,
         space::PublicKvApplication,
         stale_reads::{
             StaleReadWorkload, {self},
@@ -147,6 +148,8 @@ pub enum Kind {
     Links,
     /// [`Kind::Links`] on five nodes.
     LinksOfFive,
+    /// Draws from sequences, whose values must be distinct and in order.
+    Sequence,
 }
 
 /// All kinds of runs in this build.
@@ -193,6 +196,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Damage,
     Kind::Links,
     Kind::LinksOfFive,
+    Kind::Sequence,
 ];
 
 impl Kind {
@@ -201,7 +205,7 @@ impl Kind {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
             Kind::Register | Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Bank | Kind::RowLock | Kind::Sequence => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),
@@ -293,6 +297,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             run_scenario(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::ColumnBlocks => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
+        Kind::Sequence => run_scenario(kind, world.clone(), nodes(&world), Arc::new(SequenceWorkload::default())),
         Kind::Damage => run_file_damage(&world, settings),
         Kind::Feed | Kind::FeedRebalance => run_change_feed(kind, &world, settings),
         Kind::Links | Kind::LinksOfFive => run_link_faults(kind, &world, settings, seed),

@@ -35,6 +35,10 @@ async fn statistics_add_up_over_nodes() {
     assert_eq!(rows(&viewer, "SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 't_n_key'").await, "1");
     let inserts = "SELECT query, calls, rows, min_exec_time > 0 FROM pg_stat_statements WHERE calls = 2";
     assert_eq!(rows(&viewer, inserts).await, "INSERT INTO t VALUES ($1, $2, $3)|2|2|t");
+    // Each commit takes a Raft round, wherever its leader is.
+    assert_eq!(rows(&viewer, "SELECT sequential_round_trips >= 2 FROM pg_stat_statements WHERE calls = 2").await, "t");
+    let plan = rows(&a, "EXPLAIN ANALYZE UPDATE t SET m = 6 WHERE id = 2").await;
+    assert!(plan.contains("Sequential Round Trips: "), "{plan}");
 
     rows(&b, "SET ROLE clerk").await;
     assert_eq!(

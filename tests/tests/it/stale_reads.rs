@@ -137,3 +137,36 @@ async fn a_loop_reads_current_rows_from_its_own_replicas() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn joins_and_index_scans_read_the_last_commit_from_their_own_replicas() {
+    let cluster = Cluster::start_ready(3).await;
+    for scheduler in ["balance-leader", "colocate-leader"] {
+        cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
+    }
+    let writer = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    let setup = "CREATE TABLE item (id int PRIMARY KEY, parent int, n bigint); CREATE INDEX ON item (parent);
+        INSERT INTO item SELECT k, k + 1, 0 FROM generate_series(1, 100) k";
+    writer.batch_execute(setup).await.expect("the objects are new");
+    let (_, reader) =
+        wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
+    let node = &cluster.nodes()[reader];
+    let client = node.connect().await.expect("it serves");
+    let queries =
+        ["SELECT n FROM item WHERE parent = 3", "SELECT b.n FROM item a JOIN item b ON b.id = a.parent WHERE a.id = 1"];
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        for query in queries {
+            wait::until("its own replicas answer both reads", LIMIT, || async {
+                let (before, _) = past_reads(node).await?;
+                let written = count(&writer, "UPDATE item SET n = n + 1 WHERE id = 2 RETURNING n").await?;
+                client.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}")).await?;
+                let read = count(&client, query).await;
+                client.batch_execute("COMMIT").await?;
+                assert_eq!(read?, written, "{query} at {level} sees the last commit");
+                ensure!(past_reads(node).await?.0 - before >= 2.0, "{query} at {level} has read at the leader");
+                Ok(())
+            })
+            .await;
+        }
+    }
+}

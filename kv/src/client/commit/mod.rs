@@ -4,6 +4,7 @@ pub mod committer;
 pub(super) mod history;
 pub(super) mod speculation;
 pub(super) mod spill;
+mod txn_end;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -66,12 +67,9 @@ pub(crate) struct CommitJob {
     /// The rows that the transaction has locked but not written, sorted. The commit verifies that their row locks were
     /// held until all writes were prewritten.
     pub(crate) locks_to_verify: Vec<LockToVerify>,
-    /// Whether a 1PC or async commit must use exactly the timestamp `commit_ts_floor` + 1. The row locks in
-    /// `locks_to_verify` then need no check after the prewrites.
-    ///
-    /// This is safe because the locks were still held after PD issued the floor. Any later owner of those rows thus
-    /// reads above the floor. It either sees this commit, or its read makes the leader refuse floor + 1.
-    pub(crate) only_above_floor: bool,
+    /// The end of the leases of all `locks_to_verify`, if they have any. A 1PC or async commit that chooses its
+    /// timestamp before then needs no check of those locks.
+    pub(crate) lock_lease_end: Option<crate::Instant>,
     /// Whether each region leader must ask PD for the lower bound of the commit timestamp. Set if this client has
     /// skipped its own request to PD.
     pub(crate) leader_takes_floor: bool,
@@ -90,7 +88,8 @@ impl CommitJob {
     /// Creates the state machine of this commit, and moves the mutations into it.
     fn committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
-        let (one_pc, reads) = (self.locks_to_verify.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
+        let (one_pc, reads) =
+            (self.locks_to_verify.is_empty() || self.lock_lease_end.is_some(), !self.reads.spans.is_empty());
         match self.spilled {
             true => Committer::spilled(mutations),
             false => Committer::new(mutations, one_pc, reads),
@@ -158,17 +157,21 @@ impl Client {
     /// a round trip if the leader's node also runs PD, and costs nothing extra otherwise.
     ///
     /// It applies to a small commit whose keys are all led by one store, if PD is remote. `mutations` must be sorted.
-    pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
-        if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
-            return false;
-        }
-        let (regions, mut store) = (self.inner.regions.read(), None);
+    pub(super) fn leader_should_ask_pd(&self, mutations: &[Mutation]) -> bool {
+        self.inner.pd.is_remote()
+            && mutations.len() < MANY_KEYS
+            && self.leaders_of(mutations).is_some_and(|leaders| leaders.len() == 1)
+    }
+
+    /// Returns the stores that the sorted `mutations` go to, or `None` if a route is not cached.
+    pub(super) fn leaders_of(&self, mut mutations: &[Mutation]) -> Option<std::collections::BTreeSet<proto::StoreId>> {
+        let (regions, mut leaders) = (self.inner.regions.read(), std::collections::BTreeSet::new());
         while let Some(first) = mutations.first() {
-            let route = regions.locate(&first.key).filter(|route| *store.get_or_insert(route.store) == route.store);
-            let Some(route) = route else { return false };
+            let route = regions.locate(&first.key)?;
+            leaders.insert(route.store);
             mutations = &mutations[mutations.partition_point(|write| route.region.range.contains(&write.key))..];
         }
-        store.is_some()
+        Some(leaders)
     }
 }
 
@@ -420,6 +423,12 @@ impl CommitDriver {
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
     }
 
+    /// Returns the end of the lock leases on the clock of `store`.
+    fn lock_lease_end_on(&self, store: proto::StoreId) -> Option<proto::wire::StoreTime> {
+        let end = self.job.lock_lease_end?;
+        self.job.client.inner.store_reports.clocks.lock().lower_bound(store, end)
+    }
+
     async fn prewrite(
         &self,
         id: SendId,
@@ -458,7 +467,8 @@ impl CommitDriver {
             reads: reads.iter().map(Into::into).collect(),
             snapshot_ts: self.job.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
-            only_above_floor: self.job.only_above_floor,
+            needs_lock_lease: self.job.lock_lease_end.is_some(),
+            lock_lease_end: self.lock_lease_end_on(route.store),
             leader_takes_floor: self.job.leader_takes_floor,
             newest_reads: self.job.known_reads.get(&route.store).copied(),
             ..PrewriteRequest::default()
@@ -506,7 +516,7 @@ impl CommitDriver {
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
-        let body = self.commit_body(&run, commit_ts);
+        let body = Body::Commit(self.commit_request(&run, commit_ts));
         let attempt = self.job.client.send_once(&route, body, patience, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
@@ -520,13 +530,14 @@ impl CommitDriver {
         }
     }
 
-    fn commit_body(&self, run: &MutationRange, commit_ts: Timestamp) -> Body {
-        Body::Commit(CommitRequest {
+    fn commit_request(&self, run: &MutationRange, commit_ts: Timestamp) -> CommitRequest {
+        CommitRequest {
             keys: self.mutations[run.clone()].iter().map(|m| m.key.clone()).collect(),
             start_ts: self.job.start_ts.0,
             commit_ts: commit_ts.0,
             primary: self.primary().clone(),
-        })
+            is_decided: false,
+        }
     }
 
     /// Returns the store's reply to the request `id`. If there was no reply, returns an `Event` that makes the commit
@@ -635,7 +646,7 @@ impl CommitDriver {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {
             let (route, head) = self.first_batch(&run, deadline).await?;
-            let body = self.commit_body(&head, commit_ts);
+            let body = Body::Commit(CommitRequest { is_decided: true, ..self.commit_request(&head, commit_ts) });
             let attempt = self.job.client.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.job.client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             if let Some(refusal) = commit_refusal(reply)? {

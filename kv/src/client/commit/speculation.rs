@@ -21,7 +21,11 @@ use proto::{
 };
 use raftstore::Instant;
 
-use crate::{Error, client::Txn, latch};
+use crate::{
+    Error,
+    client::{Client, Route, Txn, read::follower_read::ReadSource},
+    latch,
+};
 
 /// The number of slots that keys are hashed into. A power of two.
 const SLOTS: usize = 1024;
@@ -70,6 +74,19 @@ impl SpeculativeRead {
     }
 }
 
+impl Client {
+    /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
+    async fn read_stale_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
+        let store = self.inner.rpc.local_store().filter(|store| route.region.peer_on(*store).is_some())?;
+        let body = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
+        let request = self.request(route, body, self.inner.config.operation_timeout, ReadSource::Nearest);
+        match self.inner.rpc.call(store, request).await.ok()?.response.body? {
+            kv_response::Body::Get(mut response) => Some((response.pairs.pop()?.value, Timestamp(response.commit_ts))),
+            _ => None,
+        }
+    }
+}
+
 impl Txn {
     /// Reads a row from this node's follower replica, instead of locking and reading it at a remote leader. This saves
     /// a round trip, but the value may be stale. The caller must then write the row and commit. The commit fails with
@@ -79,13 +96,11 @@ impl Txn {
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
         let client = self.read_client();
         let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
-        if client.inner.hot_rows.contains(key, client.inner.clock.now()) {
+        if client.local_follower(&route).is_none() || client.inner.hot_rows.contains(key, client.inner.clock.now()) {
             return None;
         }
-        let request = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
-        let reply = client.read_local_follower(&route, request, client.deadline()).await?;
-        let Some(kv_response::Body::Get(mut response)) = reply.response.body else { return None };
-        let (pair, mut state) = (response.pairs.pop()?, self.state().ok()?);
+        let (value, commit_ts) = client.read_stale_version(&route, key).await?;
+        let mut state = self.state().ok()?;
         if state.speculative_read.is_some()
             || state.reads.is_some()
             || !state.locks.is_empty()
@@ -93,8 +108,18 @@ impl Txn {
         {
             return None;
         }
-        state.speculative_read = Some(SpeculativeRead { key: key.clone(), commit_ts: Timestamp(response.commit_ts) });
-        Some(pair.value)
+        state.speculative_read = Some(SpeculativeRead { key: key.clone(), commit_ts });
+        Some(value)
+    }
+
+    /// Returns the probable value of `key` without a request to another node: the transaction's own write, or the newest
+    /// version in this node's replica. It may be stale, and `None` does not prove that the key is absent.
+    pub async fn get_hint(&self, key: &Bytes) -> Option<Bytes> {
+        if let Some(own_write) = self.own(key) {
+            return own_write;
+        }
+        let route = self.client().inner.regions.read().locate(key)?;
+        self.client().read_stale_version(&route, key).await.map(|(value, _)| value)
     }
 
     /// Returns whether the transaction has read a row from a follower, with [`Txn::get_speculative`]. If so, its errors

@@ -309,6 +309,9 @@ impl Txn {
         let buffer = state.buffer.take_for_spill();
         let mut mutations = buffer.to_spill_mutations();
         buffer::set_covered_check_ts(&mut mutations, now);
+        if let Some(ts) = state.start_snapshot.as_ref().and_then(|snapshot| snapshot.known_ts()) {
+            buffer::set_default_check_ts(&mut mutations, ts);
+        }
         let spilled = match &mut state.spill_state {
             Some(spilled) => spilled,
             none => none.insert(SpillState::begin(self, &mutations[0].key)),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
-use crate::row_locks::LockScope;
+use crate::{Instant, latch, row_locks::LockScope};
 
 /// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]
@@ -25,6 +25,8 @@ pub(crate) struct HeldRowLocks {
     /// The key range of each pack: a group of shared row locks that is held as a single lock on a synthetic key. The
     /// map is indexed by that key.
     packs: BTreeMap<Bytes, KeyRange>,
+    /// A Bloom filter of the rows whose locks a delayed request of this transaction could still release or weaken.
+    unleasable_rows: u128,
 }
 
 /// A request to the stores to weaken row locks.
@@ -44,6 +46,10 @@ pub(crate) struct LockToVerify {
     pub(crate) scope: Option<LockScope>,
     /// Set if `key` stands for a pack (many shared row locks held as one): the key range of the packed rows.
     pub(crate) pack: Option<Box<KeyRange>>,
+    /// Whether a commit may rely on a lease of this lock.
+    pub(crate) is_leasable: bool,
+    /// The start of the lock's lease, if it has one.
+    pub(crate) lease_start: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -58,6 +64,14 @@ struct HeldRowLock {
     store: StoreId,
     /// The sequence number of the row's first lock request, among all lock requests of the transaction.
     request_index: usize,
+    /// Whether the key had a committed row when the lock was last granted.
+    has_row: bool,
+    /// When the request was sent that has last granted the lock, if it came with a lease.
+    lease_start: Option<Instant>,
+}
+
+fn filter_bit(key: &[u8]) -> u128 {
+    1 << (latch::hash(key) % 128)
 }
 
 impl HeldRowLocks {
@@ -66,7 +80,7 @@ impl HeldRowLocks {
         for key in keys {
             match self.rows.get_mut(key) {
                 Some(row) => {
-                    row.store = store;
+                    (row.store, row.lease_start) = (store, None);
                     if row.commit_ts_at_lock.is_some() && mode > row.mode {
                         self.upgrades.insert((key.clone(), row.mode), self.requested_count);
                         self.requested_count += 1;
@@ -77,7 +91,15 @@ impl HeldRowLocks {
                     self.requested_count += 1;
                     self.rows.insert(
                         key.clone(),
-                        HeldRowLock { mode, commit_ts_at_lock: None, scope: None, store, request_index: at },
+                        HeldRowLock {
+                            mode,
+                            commit_ts_at_lock: None,
+                            scope: None,
+                            store,
+                            request_index: at,
+                            has_row: false,
+                            lease_start: None,
+                        },
                     );
                     self.order.insert(at, key.clone());
                 }
@@ -98,6 +120,23 @@ impl HeldRowLocks {
         }
         row.mode = row.mode.max(mode);
         *row.commit_ts_at_lock.get_or_insert(seen) == seen
+    }
+
+    /// Completes [`Self::record_grant`]. A lease counts only in the region and term of the row's first grant.
+    pub(crate) fn record_row(&mut self, key: &Bytes, has_row: bool, scope: LockScope, lease_start: Option<Instant>) {
+        if let Some(row) = self.rows.get_mut(key) {
+            (row.has_row, row.lease_start) = (has_row, lease_start.filter(|_| row.scope == Some(scope)));
+        }
+    }
+
+    /// Returns whether a locked key had a committed row, or `None` if the key is not locked.
+    pub(crate) fn has_row(&self, key: &Bytes) -> Option<bool> {
+        self.rows.get(key).filter(|row| row.commit_ts_at_lock.is_some()).map(|row| row.has_row)
+    }
+
+    /// Records that a request about `key` may still reach its store at any time.
+    pub(crate) fn forbid_lease(&mut self, key: &[u8]) {
+        self.unleasable_rows |= filter_bit(key);
     }
 
     /// Forgets a row whose lock was requested but not granted.
@@ -170,6 +209,7 @@ impl HeldRowLocks {
         self.downgrades += 1;
         let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
         for (key, mode) in rows {
+            self.forbid_lease(&key);
             let Some(row) = self.rows.get_mut(&key) else { continue };
             row.mode = row.mode.min(mode);
             downgrade.rows.entry((row.store, row.mode)).or_default().push(key);
@@ -195,6 +235,7 @@ impl HeldRowLocks {
         let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
             if let Some(store) = self.remove(key) {
+                self.forbid_lease(key);
                 taken.entry(store).or_default().push(key.clone());
             }
         }
@@ -268,6 +309,8 @@ impl HeldRowLocks {
             key: key.clone(),
             scope: self.rows.get(key).and_then(|row| row.scope),
             pack: self.packs.get(key).cloned().map(Box::new),
+            is_leasable: !self.is_anchor(key) && self.unleasable_rows & filter_bit(key) == 0,
+            lease_start: self.rows.get(key).and_then(|row| row.lease_start),
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod held_locks;
 pub(super) mod lock_heartbeat;
+pub(super) mod lock_leases;
 mod lock_packs;
 pub(super) mod resolver;
 pub(super) mod row_locks;

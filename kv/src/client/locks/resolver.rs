@@ -212,7 +212,13 @@ impl Client {
         };
         let request = || {
             let (keys, primary) = (vec![primary.clone()], primary.clone());
-            Body::Commit(CommitRequest { keys, start_ts: start_ts.0, commit_ts: commit_ts.0, primary })
+            Body::Commit(CommitRequest {
+                keys,
+                start_ts: start_ts.0,
+                commit_ts: commit_ts.0,
+                primary,
+                is_decided: false,
+            })
         };
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::Commit(response)) = reply.response.body else { return Err(wrong_answer("commit")) };

@@ -1,7 +1,8 @@
 //! Locks rows for a transaction and reads their newest values.
 //!
 //! Regions are asked sequentially in key order, so transactions that lock the same rows queue behind each other instead
-//! of deadlocking. A waiter repeats its request and keeps its position in the queue.
+//! of deadlocking. A waiter repeats its request and keeps its position in the queue. Requests that never wait go to
+//! all regions at once.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use futures::{
     FutureExt,
     channel::oneshot,
-    future::{BoxFuture, Either, Shared, join_all, select, try_join_all},
+    future::{BoxFuture, Either, Shared, join_all, select, try_join, try_join_all},
 };
 use proto::{
     RegionId, StoreId, Term, Timestamp,
@@ -24,17 +25,18 @@ use super::{
     resolver::LockResolveState,
 };
 use crate::{
-    Error,
+    Error, Instant,
     client::{
         Client, OwnChange,
         backoff::Backoff,
         buffer::{BufferLookup, NEWEST},
         read::{unexpected_key_error, wrong_answer},
-        route::Deadline,
+        route::{AttemptOutcome, Deadline},
         txn::Txn,
     },
     error::KeyErrorClass,
     row_locks::LockScope,
+    row_locks::comes_with_lease,
 };
 
 /// Maximum number of rows in one request.
@@ -158,6 +160,11 @@ impl Txn {
         self.state().is_ok_and(|state| state.locks.commit_ts_if_held_in(key, mode).is_some())
     }
 
+    /// Returns whether the key had a committed row when this transaction locked it, or `None` if it holds no such lock.
+    pub fn locked_key_has_row(&self, key: &Bytes) -> Option<bool> {
+        self.state().ok()?.locks.has_row(key)
+    }
+
     /// Tells the deadlock detector that this transaction waits for the transactions `others` to end. The report lasts
     /// while the future is polled. It goes through the store of `key`, a row that this transaction must have locked.
     ///
@@ -209,13 +216,50 @@ impl Txn {
     /// [`Txn::make_room`].
     ///
     /// A returned row has a value only if it is a duplicate: the transaction has inserted a key that already exists.
-    pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
+    ///
+    /// The rows `parents` are locked FOR KEY SHARE in the same round trip, unless any row is busy.
+    pub async fn lock_written(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        parents: &[Bytes],
+    ) -> Result<Vec<LockedRow>, Error> {
+        let needs_several_rounds =
+            !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
+        let mut rows =
+            if needs_several_rounds && let Some(rows) = Box::pin(self.try_lock_all(keys, lock, parents)).await? {
+                rows
+            } else {
+                self.lock_any_order(keys, keys.to_vec(), lock, None).await?
+            };
         let state = self.state()?;
         for (key, row) in keys.iter().zip(&mut rows) {
             row.value.take_if(|_| !state.buffer.is_inserted(key));
         }
         Ok(rows)
+    }
+
+    /// Locks `keys` and `parents` in one round trip. If one of them is busy, releases them all and returns `None`:
+    /// holding any during the wait could cause a deadlock.
+    async fn try_lock_all(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        parents: &[Bytes],
+    ) -> Result<Option<Vec<LockedRow>>, Error> {
+        let (place, lock) = (self.lock_place(), RowLock { on_locked: OnLocked::Skip, ..lock.clone() });
+        let key_share = RowLock { mode: RowLockMode::KeyShare, absent: false, ..lock.clone() };
+        let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
+        let (rows, parent_rows) = try_join(
+            self.lock_any_order(keys, keys.to_vec(), &lock, None),
+            self.lock_any_order(&parents, parents.clone(), &key_share, None),
+        )
+        .await?;
+        if rows.iter().chain(&parent_rows).all(|row| !row.skipped) {
+            return Ok(Some(rows));
+        }
+        self.restore_locks(place).await;
+        Ok(None)
     }
 
     /// Follows a locked `row` whose primary key other transactions have changed, as PostgreSQL follows `t_ctid`. Locks
@@ -389,7 +433,12 @@ impl Txn {
         let keys = &keys[..inside];
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
+        let lease_start = (comes_with_lease(lock.mode) && client.has_lock_leases()).then(|| client.inner.clock.now());
         let attempt = client.send_once(&route, body, waits.backoff.attempt_timeout(), waits.deadline).await;
+        if let AttemptOutcome::Lost(_) = attempt {
+            let mut state = self.state()?;
+            keys.iter().for_each(|key| state.locks.forbid_lease(key));
+        }
         let Some(reply) = client.finish_attempt(attempt, &mut waits.backoff, waits.deadline).await? else {
             return Ok(Vec::new());
         };
@@ -403,7 +452,7 @@ impl Txn {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
                 let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
-                self.on_locks_granted(keys, place, lock, response.rows)
+                self.on_locks_granted(keys, place, lock, lease_start, response.rows)
             }
             None => Err(wrong_answer("row lock")),
             Some(KeyErrorClass::Locked(lock)) => {
@@ -448,6 +497,7 @@ impl Txn {
         keys: &[Bytes],
         place: LockScope,
         lock: &RowLock,
+        lease_start: Option<Instant>,
         rows: Vec<wire::LockedRow>,
     ) -> Result<Vec<LockedRow>, Error> {
         let mut state = self.state()?;
@@ -468,7 +518,9 @@ impl Txn {
                     // The key stays unlocked, so a serializable transaction must validate this read at commit.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
-            } else if !state.locks.record_grant(key, lock.mode, commit_ts, place) {
+            } else if state.locks.record_grant(key, lock.mode, commit_ts, place) {
+                state.locks.record_row(key, row.exists, place, lease_start);
+            } else {
                 // The row has changed since this transaction first locked it, so that lock was lost, for example in a
                 // leader change.
                 return Err(Error::Conflict { key: key.clone() });
@@ -589,11 +641,12 @@ impl Client {
         self.inner.spawn.spawn(async move { client.send_and_wait(store, request).await }.boxed());
     }
 
-    async fn send_and_wait(&self, store: StoreId, request: RowLocksRequest) {
+    pub(super) async fn send_and_wait(&self, store: StoreId, request: RowLocksRequest) {
         let header = RequestHeader { deadline_ms: 1_000, ..RequestHeader::default() };
         let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
-        if let Err(error) = self.inner.rpc.call(store, request).await {
-            tracing::debug!(%store, %error, "a store was not told about row locks");
+        match self.inner.rpc.call(store, request).await {
+            Ok(reply) => self.record_store_time(store, &reply),
+            Err(error) => tracing::debug!(%store, %error, "a store was not told about row locks"),
         }
     }
 

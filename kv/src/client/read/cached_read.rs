@@ -1,15 +1,13 @@
 //! Reads from the row cache of this node's own store. They need no request and never wait, so they cost a fraction of
 //! an ordinary read. A caller tries them first, and makes the ordinary read if they return `None`.
 //!
-//! A loop or a nested join first asks the leader to advance the region's resolved timestamp. Its node's own replica can
-//! then answer by a function call, so a row costs no round trip.
+//! A follower answers in this way once the statement's read barrier has a read index for its region (`barrier.rs`).
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use proto::KeyRange;
 use raftstore::Target;
 
-use super::follower_read::ReadSource;
 use crate::{
     CachedRead,
     client::{SpanOptions, SpanPage, Txn, buffer::BufferLookup, txn::State},
@@ -18,7 +16,7 @@ use crate::{
 impl Txn {
     /// Returns the result of [`Txn::get_many`], if the row cache of this node's store has it.
     pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let (read, state) = self.cached_read(keys.first()?)?;
+        let (read, state) = self.cached_read(keys.first()?, |key| keys.contains(key))?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
         for (key, value) in keys.iter().zip(&mut values) {
             match state.lookup_own_write(key, self.generation()) {
@@ -35,7 +33,7 @@ impl Txn {
         if span.is_empty() {
             return None;
         }
-        let (read, mut state) = self.cached_read(&span.start)?;
+        let (read, mut state) = self.cached_read(&span.start, |key| span.contains(key))?;
         let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
         let mut page = SpanPage { rows, rest };
         self.complete_page(&mut state, span, options, &mut page).ok().map(|()| page)
@@ -43,17 +41,16 @@ impl Txn {
 
     /// Describes a read of the region of `key` in this node's store, and locks the transaction's state. Returns `None`
     /// if another store must answer, if the snapshot is not taken yet, or if the transaction counts its requests,
-    /// tracks its reads or has spilled writes.
-    fn cached_read(&self, key: &[u8]) -> Option<(CachedRead, MutexGuard<'_, State>)> {
+    /// tracks its reads or has spilled writes. `is_read` accepts all keys of the read.
+    fn cached_read(&self, key: &[u8], is_read: impl Fn(&Bytes) -> bool) -> Option<(CachedRead, MutexGuard<'_, State>)> {
         let (client, ts) = (&self.inner.client, self.read_ts_taken().filter(|_| self.trips.is_none())?);
         let route = client.inner.regions.read().locate(key)?;
-        let is_follower = client.inner.rpc.local_store()? != route.store;
-        if is_follower && (self.read_source() != ReadSource::Repeated || client.local_follower(&route).is_none()) {
-            return None;
-        }
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
         let state = self.inner.state.lock();
-        (state.reads.is_none() && state.spill_state.is_none())
-            .then_some((CachedRead { target, ts, is_follower }, state))
+        let read_index = match client.inner.rpc.local_store()? == route.store {
+            true => None,
+            false => Some(self.usable_barrier(&state)?.known_index(ts, &route, is_read)?),
+        };
+        (state.reads.is_none() && state.spill_state.is_none()).then_some((CachedRead { target, ts, read_index }, state))
     }
 }

@@ -7,8 +7,7 @@
 //!   leader ──► answer        if the leader is silent, the next replica tried answers if it can
 //! ```
 //!
-//! A series of small reads at a current snapshot goes the same way ([`Txn::repeating`]). A read that still reaches the
-//! leader asks it to publish the snapshot's timestamp, so that the own replica can answer the next ones.
+//! A read at a current snapshot goes the same way after a read barrier (`barrier.rs`).
 //!
 //! A refusal by the local store does not update the region map, because it says nothing about the leader.
 
@@ -16,10 +15,10 @@ use std::time::Duration;
 
 use proto::{StoreId, Timestamp, wire::kv_request::Body};
 
+use super::PointReadOptions;
 use crate::{
     Error, Reply,
     client::{Client, Route, Txn, route::Deadline},
-    planted::Planted,
 };
 
 /// The replicas that a transaction reads from.
@@ -30,35 +29,6 @@ pub(crate) enum ReadSource {
     Leader,
     /// Any replica that has all commits up to the read's timestamp.
     Nearest,
-    /// This node's replica if it has all commits up to the read's timestamp, and otherwise the leader, which then
-    /// publishes that timestamp to its followers.
-    Repeated,
-}
-
-impl Txn {
-    /// Returns a handle for one of many small reads at this snapshot, such as those of a loop. Its reads by keys and by
-    /// spans go to this node's replicas where possible, which saves a round trip each.
-    #[must_use]
-    pub fn repeating(&self) -> Txn {
-        Txn { is_repeating: true, ..self.clone() }
-    }
-
-    /// Returns the replicas that may answer a read by keys or by spans. A follower may lack the transaction's spilled
-    /// writes and bulk-loaded keys, because both can be stored below a timestamp that was published before.
-    pub(in crate::client) fn read_source(&self) -> ReadSource {
-        match self.inner.read_source {
-            ReadSource::Leader if self.is_repeating && self.substitute.is_none() && !self.has_stored_writes() => {
-                ReadSource::Repeated
-            }
-            from => from,
-        }
-    }
-
-    fn has_stored_writes(&self) -> bool {
-        let state = self.inner.state.lock();
-        let ignores_loads = self.inner.client.inner.config.plant.has(Planted::FollowerAfterLoad);
-        state.spill_state.is_some() || (state.has_loaded && !ignores_loads)
-    }
 }
 
 impl Client {
@@ -83,6 +53,20 @@ impl Client {
             .rpc
             .local_store()
             .filter(|local_store| *local_store != route.store && route.region.peer_on(*local_store).is_some())
+    }
+
+    /// Like [`Client::read_local_follower`], but first passes the read's barrier if it has one.
+    pub(super) async fn read_nearby(
+        &self,
+        route: &Route,
+        body: Body,
+        at: PointReadOptions<'_>,
+        deadline: Deadline,
+    ) -> Option<Reply> {
+        match at.barrier {
+            Some(barrier) => barrier.read(self, at.ts, route, body, deadline).await,
+            None => self.read_local_follower(route, body, deadline).await,
+        }
     }
 
     /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no

@@ -1,5 +1,6 @@
 //! Point reads: one key or several, at a timestamp or the newest.
 
+pub(super) mod barrier;
 mod cached_read;
 pub(super) mod follower_read;
 pub(super) mod scan;
@@ -14,7 +15,7 @@ use proto::{
     wire::{GetRequest, KeyValue, OwnWrites, kv_request::Body, kv_response},
 };
 
-use self::follower_read::ReadSource;
+use self::{barrier::ReadBarrier, follower_read::ReadSource};
 use super::{Client, backoff::Backoff, locks::resolver::LockResolveState, route::Deadline};
 use crate::{Error, Reply, error::KeyErrorClass};
 
@@ -22,14 +23,22 @@ use crate::{Error, Reply, error::KeyErrorClass};
 const MAX_KEYS: usize = 1024;
 
 /// The parameters of a read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PointReadOptions {
+#[derive(Clone, Copy)]
+pub(crate) struct PointReadOptions<'a> {
     /// The timestamp to read at.
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
     pub(crate) source: ReadSource,
     /// Which of the transaction's spilled writes (uncommitted, but already in the stores) the read sees, if it has any.
     pub(crate) own: Option<OwnWrites>,
+    /// The barrier after which this node's follower may answer instead of the leader.
+    pub(crate) barrier: Option<&'a ReadBarrier>,
+}
+
+impl PointReadOptions<'_> {
+    fn allows_follower(&self) -> bool {
+        self.source == ReadSource::Nearest || self.barrier.is_some()
+    }
 }
 
 impl Client {
@@ -43,20 +52,23 @@ impl Client {
             Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                Box::pin(self.read_at(key, PointReadOptions { ts, source: ReadSource::Leader, own: None })).await
+                Box::pin(
+                    self.read_at(key, PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None }),
+                )
+                .await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
     /// Returns the value of `key` that is visible at `at`.
-    pub(crate) async fn read_at(&self, key: Bytes, at: PointReadOptions) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn read_at(&self, key: Bytes, at: PointReadOptions<'_>) -> Result<Option<Bytes>, Error> {
         let pairs = self.read_region(vec![key], at, self.deadline()).await?;
         Ok(pairs.into_iter().next().map(|p| p.value))
     }
 
     /// Reads sorted, distinct keys, and returns those that exist, in order.
-    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: PointReadOptions) -> Result<Vec<KeyValue>, Error> {
+    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: PointReadOptions<'_>) -> Result<Vec<KeyValue>, Error> {
         let deadline = self.deadline();
         let is_in_one_region = |first: &Bytes, last: &Bytes| {
             self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
@@ -74,32 +86,28 @@ impl Client {
     async fn read_region(
         &self,
         keys: Vec<Bytes>,
-        PointReadOptions { ts, source: from, own }: PointReadOptions,
+        at @ PointReadOptions { ts, source: from, own, .. }: PointReadOptions<'_>,
         deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
         let mut found: Vec<KeyValue> = Vec::new();
         let mut rest = keys;
         let mut backoff = Backoff::ROUTING;
         let mut wait = LockResolveState::for_point_read(ts);
-        let mut ask_near = from != ReadSource::Leader;
+        let mut ask_near = at.allows_follower();
         while !rest.is_empty() {
             let route = self.locate(&rest[0], deadline).await?;
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
             let request =
                 GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.bypassed_txns() };
-            let near = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
-                true => Box::pin(self.read_local_follower(&route, Body::Get(request.clone()), deadline)).await,
-                false => None,
-            };
-            let reply = match near {
-                Some(reply) => reply,
-                None => {
+            let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
+                true => Box::pin(self.read_nearby(&route, Body::Get(request), at, deadline)).await,
+                false => {
                     let (request, patience) = (Body::Get(request), backoff.attempt_timeout());
                     let attempt = self.send_once_to(&route, from, request, patience, deadline).await;
-                    let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
-                    reply
+                    self.finish_attempt(attempt, &mut backoff, deadline).await?
                 }
             };
+            let Some(reply) = reply else { continue };
             match parse_get_reply(reply)? {
                 Ok(mut pairs) => {
                     if inside == rest.len() && found.is_empty() {
@@ -107,7 +115,7 @@ impl Client {
                     }
                     found.append(&mut pairs);
                     rest.drain(..inside);
-                    ask_near = from != ReadSource::Leader;
+                    ask_near = at.allows_follower();
                 }
                 Err(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
                 Err(refusal) => return Err(unexpected_key_error(refusal)),

@@ -6,30 +6,45 @@ use std::sync::Arc;
 use proto::Timestamp;
 use tokio::sync::OnceCell;
 
-use crate::{Error, client::Client};
+use crate::{Error, client::Client, critical_path::PathMark};
 
 /// A read timestamp. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct LazyReadTs(Arc<OnceCell<Timestamp>>);
+pub(crate) struct LazyReadTs {
+    ts: Arc<OnceCell<Timestamp>>,
+    /// Where a background task began to fetch the timestamp. That round trip counts for whoever uses it.
+    prefetch: Option<PathMark>,
+}
 
 impl LazyReadTs {
     /// Creates a snapshot at a known timestamp.
     pub(crate) fn at(ts: Timestamp) -> Self {
-        LazyReadTs(Arc::new(OnceCell::new_with(Some(ts))))
+        LazyReadTs { ts: Arc::new(OnceCell::new_with(Some(ts))), prefetch: None }
     }
 
     /// Creates a snapshot whose timestamp is fetched from PD on first use.
     pub(crate) fn deferred() -> Self {
-        LazyReadTs(Arc::new(OnceCell::new()))
+        LazyReadTs { ts: Arc::default(), prefetch: None }
+    }
+
+    /// Creates a snapshot whose timestamp a background task fetches from a remote PD.
+    pub(crate) fn prefetch(client: &Client) -> Self {
+        let snapshot = LazyReadTs::deferred();
+        let (ts, task_client) = (Arc::clone(&snapshot.ts), client.clone());
+        // After a failure, the first use of the snapshot asks PD again.
+        client.inner.spawn.spawn(Box::pin(async move { _ = snapshot.get_or_fetch(&task_client).await }));
+        LazyReadTs { ts, prefetch: Some(PathMark::now()) }
     }
 
     /// Returns the timestamp, if it is already known.
     pub(crate) fn known_ts(&self) -> Option<Timestamp> {
-        self.0.get().copied()
+        self.ts.get().copied()
     }
 
     /// Returns the timestamp, and fetches it from PD on first use.
     pub(crate) async fn get_or_fetch(&self, client: &Client) -> Result<Timestamp, Error> {
-        self.0.get_or_try_init(|| client.timestamp()).await.copied()
+        let ts = self.ts.get_or_try_init(|| client.timestamp()).await?;
+        self.prefetch.iter().for_each(|mark| mark.record(1));
+        Ok(*ts)
     }
 }

@@ -16,7 +16,7 @@ use proto::{
     wire::{self, OwnWrites, ScanSpansRequest, SpanExtent, kv_request::Body, kv_response},
 };
 
-use super::{PointReadOptions, follower_read::ReadSource, unexpected_key_error, wrong_answer};
+use super::{PointReadOptions, unexpected_key_error, wrong_answer};
 use crate::{
     Error, PackedRows,
     client::{
@@ -91,7 +91,7 @@ impl Txn {
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
             // for it, and are no longer in the buffer either.
             if parts_left(&state) != before {
-                at.source = self.inner.read_source;
+                at.barrier = None;
                 continue;
             }
             if !state.buffer.is_empty() || state.spill_state.is_some() || state.reads.is_some() {
@@ -183,7 +183,7 @@ impl Client {
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
-        at: PointReadOptions,
+        at: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
         match spans {
             [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
@@ -196,7 +196,7 @@ impl Client {
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
-        at: PointReadOptions,
+        at: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
         let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
         let (deadline, mut last) = (self.deadline(), None::<Route>);
@@ -231,11 +231,11 @@ impl Client {
         &self,
         spans: &[&KeyRange],
         SpanOptions { limit, reverse }: SpanOptions,
-        PointReadOptions { ts, source: from, own }: PointReadOptions,
+        at @ PointReadOptions { ts, source: from, own, .. }: PointReadOptions<'_>,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
         let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockResolveState::for_scan(ts));
-        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from != ReadSource::Leader);
+        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), at.allows_follower());
         while pages.len() < spans.len() && max_bytes > 0 {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
@@ -243,7 +243,7 @@ impl Client {
             let (read_ts, limit, span_count) = (ts.0, limit as u64, spans.len());
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
             let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
-                true => Box::pin(self.read_local_follower(&route, request, deadline)).await,
+                true => Box::pin(self.read_nearby(&route, request, at, deadline)).await,
                 false => {
                     let attempt = self.send_once_to(&route, from, request, backoff.attempt_timeout(), deadline).await;
                     self.finish_attempt(attempt, &mut backoff, deadline).await?

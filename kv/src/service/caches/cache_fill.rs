@@ -11,7 +11,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
-use proto::{KeyRange, Timestamp, keyspace};
+use proto::{KeyRange, LogIndex, Timestamp, keyspace};
 use raftstore::{RegionSnapshot, Target};
 
 use super::Caches;
@@ -46,7 +46,7 @@ impl CacheMiss {
     /// Returns a snapshot from which the missed keys can be loaded.
     fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
         match self.is_follower {
-            true => store.past_snapshot(&self.target, Timestamp::ZERO),
+            true => store.applied_snapshot(&self.target, LogIndex(0)),
             false => store.try_snapshot(&self.target)?.ok(),
         }
     }
@@ -71,16 +71,11 @@ impl RequestContext<'_> {
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
     /// the engine.
     pub(in crate::service) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
-        self.inner.queue_fill(self.target, first, last, read_ts, false);
+        self.inner.queue_fill(self.target, first, last, read_ts, self.read_index.is_some());
     }
 }
 
 impl Inner {
-    /// Queues the keys around `key` to be loaded into the row cache from this store's follower replica.
-    pub(in crate::service) fn cache_for_follower(&self, target: Target, key: &[u8]) {
-        self.queue_fill(target, key, key, Timestamp::ZERO, true);
-    }
-
     fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
@@ -107,7 +102,7 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     while let Some(miss) = next() {
         caches.rebalance();
         let region = match miss.is_follower {
-            true => store.past_region(&miss.target, Timestamp::ZERO),
+            true => store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region)),
             false => store.leased(&miss.target),
         };
         if let Some(region) = region {

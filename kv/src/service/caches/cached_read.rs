@@ -15,7 +15,6 @@ use std::sync::{
 use bytes::Bytes;
 use proto::{KeyRange, Region, Timestamp};
 
-use super::cache_fill::MISSES_OF_A_REQUEST;
 use crate::{
     CachedPage, CachedRead, PackedRows,
     concurrency::{ConcurrencyManager, InFlight},
@@ -53,13 +52,6 @@ impl Service {
             [key] => cache.value_at(key, read.ts).map(|value| vec![value]),
             _ => cache.values_at(keys, read.ts).collect(),
         };
-        if values.is_none() && read.is_follower {
-            let missing = keys.iter().filter(|key| cache.value_at(key, read.ts).is_none());
-            let missing = Vec::from_iter(missing.take(MISSES_OF_A_REQUEST));
-            drop(cache);
-            missing.into_iter().for_each(|key| self.inner.cache_for_follower(read.target, key));
-            return None;
-        }
         drop(cache);
         values.filter(|_| self.validate_cached_read(read, &self.cached_reads().follower_gets))
     }
@@ -91,10 +83,6 @@ impl Service {
                 ScanStop::Border | ScanStop::End => rest = None,
                 ScanStop::Tombstones(key) => cache.write().prune(&key, read.ts),
                 ScanStop::Unknown(_) | ScanStop::Gap if !has_room(rows, &buffer) => {}
-                ScanStop::Gap if read.is_follower => {
-                    self.inner.cache_for_follower(read.target, if reverse { &range.end } else { &range.start });
-                    return None;
-                }
                 ScanStop::Unknown(_) | ScanStop::Gap => return None,
             }
         }
@@ -119,7 +107,7 @@ impl Service {
         if read.ts == Timestamp::ZERO {
             return None;
         }
-        if !read.is_follower && !inner.planted_bug.has(Planted::CachedWithoutMaxTs) {
+        if read.read_index.is_none() && !inner.planted_bug.has(Planted::CachedWithoutMaxTs) {
             if !inner.pd_time.is_plausible(read.ts) {
                 return None;
             }
@@ -131,11 +119,12 @@ impl Service {
         self.readable_region(read)
     }
 
-    /// Returns the region if this store holds its lease, or, as a follower, has caught up with the read's timestamp.
+    /// Returns the region if this store holds its lease, or, as a follower, has applied the read index.
     fn readable_region(&self, read: CachedRead) -> Option<Arc<Region>> {
         let inner = &*self.inner;
-        let at = if inner.planted_bug.has(Planted::CachedAboveResolvedTs) { Timestamp::ZERO } else { read.ts };
-        if read.is_follower { inner.store.past_region(&read.target, at) } else { inner.store.leased(&read.target) }
+        let Some(index) = read.read_index else { return inner.store.leased(&read.target) };
+        let (view, applied) = inner.store.applied(&read.target)?;
+        (applied >= index || inner.planted_bug.has(Planted::ReadBelowReadIndex)).then(|| Arc::clone(&view.region))
     }
 
     /// Returns whether a finished read is valid: the replica can still serve it, and garbage collection cannot have
@@ -144,9 +133,9 @@ impl Service {
         if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
             return false;
         }
-        let count = if read.is_follower { follower_count } else { &self.cached_reads().leader_reads };
+        let count = if read.read_index.is_some() { follower_count } else { &self.cached_reads().leader_reads };
         count.fetch_add(1, Ordering::Relaxed);
-        if read.is_follower {
+        if read.read_index.is_some() {
             self.inner.follower_reads.served.fetch_add(1, Ordering::Relaxed);
         }
         true

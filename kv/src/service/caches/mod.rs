@@ -18,7 +18,7 @@ use raftstore::{
 use smallvec::SmallVec;
 
 use self::{cache_fill::FillQueue, cached_read::CachedReadCounts};
-use super::{RequestContext, pushed_commits::PushedCommits};
+use super::{RequestContext, pushed_commits::PushedCommits, sequence::SequenceTable};
 use crate::{
     VectorGraph,
     blocks::BlockCache,
@@ -27,7 +27,6 @@ use crate::{
     mvcc::Reader,
     planted::Planted,
     row_cache::RowCache,
-    tickets::SequenceCache,
 };
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
@@ -52,9 +51,10 @@ pub(super) struct Caches {
     pub(super) rows: RwLock<RowCache>,
     pub(super) fills: Mutex<FillQueue>,
     pub(super) cached_reads: CachedReadCounts,
-    pub(super) tickets: Mutex<SequenceCache>,
+    pub(super) sequences: Mutex<SequenceTable>,
     pub(super) feed: Mutex<FeedIndex>,
     pub(super) pushed_commits: Mutex<PushedCommits>,
+    pub(super) decided_commits: std::sync::Arc<super::decided_commits::DecidedCommits>,
 }
 
 impl Caches {

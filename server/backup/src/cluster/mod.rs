@@ -108,6 +108,7 @@ fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 /// objects and dropped data are left out. Fails with 55000 during a restore.
 pub async fn begin_backup(gateway: &Gateway) -> SqlResult<BackupPlan> {
     let hold = hold::take(gateway.client()).await?;
+    store::sequence::flush_all(gateway.client()).await?;
     let txn = gateway.client().begin().await?;
     pin_snapshot(gateway, txn.start_ts());
     store::next_id(&txn).await?;

@@ -60,6 +60,10 @@ impl Driver {
         &self.servers[number % self.servers.len()]
     }
 
+    pub(super) fn server_count(&self) -> usize {
+        self.servers.len()
+    }
+
     /// Returns the time since this `Driver` was created.
     pub(super) fn elapsed(&self) -> Duration {
         SystemClock.now().since(self.started_at)

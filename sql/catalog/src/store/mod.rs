@@ -6,7 +6,7 @@
 //!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
 //!   table 4  garbage        storage id u32     → gateway id              dropped rows, see `garbage`
 //!   table 5  sequences      sequence id u32    → descriptor (record.rs)
-//!   table 6  values         value id u32       → called u8 ‖ last i64    updated in separate transactions
+//!   table 6  values         value id u32       → called u8 ‖ last i64    see `sequence`
 //!   table 7  dropped        storage id u32 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
 //!   table 8  advisory       lock name          → holders                 see `gateway::advisory`
 //!   table 9  notifications  number             → channel and payload     see `gateway::notify`
@@ -32,6 +32,7 @@ pub mod garbage;
 pub mod ids;
 pub mod journal;
 pub mod past;
+pub mod sequence;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};
@@ -41,12 +42,11 @@ use proto::{
 };
 
 use crate::{
-    CatalogSnapshot, Sequence,
+    CatalogSnapshot,
     changes::CatalogChanges,
     descriptor::record,
     error::{SqlError, SqlResult, SqlState},
     object, role,
-    sequence::{Block, Value},
     store::journal::{RecordWrite, Update, Version},
     table_locks::{
         self, SessionId,
@@ -341,154 +341,6 @@ async fn lock_and_read(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Byte
         label: Bytes::from_static(b"a change of the schema"),
     };
     Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
-}
-
-/// Reads a sequence's stored descriptor, and returns it unless the caller's descriptor `sequence` is newer. Fails with
-/// 42P01 if the sequence was dropped.
-async fn newest_sequence(txn: &Txn, sequence: &Sequence) -> SqlResult<Sequence> {
-    match txn.get(&id_key(SEQUENCES, sequence.id)).await? {
-        Some(bytes) => {
-            let stored = record::decode_sequence(&bytes)?;
-            Ok(if sequence.version > stored.version { Sequence::clone(sequence) } else { stored })
-        }
-        None if !sequence.published => Ok(Sequence::clone(sequence)),
-        None => Err(SqlError::undefined_table(&sequence.name)),
-    }
-}
-
-/// Returns the key under which a sequence's state is stored. The key is absent until the sequence is first used.
-pub fn sequence_value_key(sequence: &crate::SequenceDescriptor) -> Bytes {
-    id_key(SEQUENCE_VALUES, sequence.value_id)
-}
-
-/// Returns the stored state of a sequence, in which all reserved values count as used. To count only the values that
-/// were handed out, use [`current_value`].
-pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
-    let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
-        return Ok(sequence.beginning());
-    };
-    decode_value(&bytes)
-}
-
-/// Returns the state of a sequence as of the last value handed out, not counting values that are only reserved.
-pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
-    let tickets = take_cached_values(client, sequence, 0).await?;
-    if tickets.left == 0 {
-        sequence_value(&client.begin().await?, sequence).await
-    } else {
-        value_before_cached(&tickets, sequence)
-    }
-}
-
-/// Gives a sequence's reserved but unused values back to the sequence, so that altering it leaves no gap. The Raft
-/// leader of its region holds those values in memory, as tickets. Returns the sequence's resulting state.
-pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
-    let tickets = take_cached_values(client, sequence, u64::MAX).await?;
-    if tickets.left > 0 {
-        give_back(client, sequence, value_before_cached(&tickets, sequence)?.last, decode_value(&tickets.value)?.last)
-            .await?;
-    }
-    sequence_value(&client.begin().await?, sequence).await
-}
-
-/// Takes up to `count` values of a sequence from those that its region's Raft leader holds in memory. Such a reserved
-/// value is called a ticket.
-async fn take_cached_values(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
-    // The tag identifies the sequence's definition, so that values reserved before an ALTER SEQUENCE are not used. The
-    // version alone would not do, because its number can be reused after a rollback.
-    let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
-    Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
-}
-
-fn value_before_cached(tickets: &kv::Tickets, sequence: &Sequence) -> SqlResult<Value> {
-    let ahead = sequence.options.increment.wrapping_mul(tickets.left.cast_signed());
-    Ok(Value { last: decode_value(&tickets.value)?.last.wrapping_sub(ahead), called: true })
-}
-
-fn decode_value(bytes: &Bytes) -> SqlResult<Value> {
-    let [called, last @ ..] = number::<9>(bytes, "a sequence's value")?;
-    Ok(Value { last: i64::from_be_bytes(last), called: called != 0 })
-}
-
-fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
-    let mut bytes = BytesMut::with_capacity(9);
-    bytes.put_u8(value.called.into());
-    bytes.put_i64(value.last);
-    Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
-}
-
-/// Reserves between 1 and `count` values of a sequence. The reservation is never rolled back. Fails with 2200H if the
-/// sequence has reached its limit.
-pub async fn reserve(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<Block> {
-    reserve_with_spare(client, sequence, count, 0).await
-}
-
-/// Reserves up to `count` values of a sequence, like `reserve`.
-///
-/// Whenever this updates the stored sequence, it reserves `spare` more values and leaves them with the region's Raft
-/// leader. Later calls from any node take those values without a transaction.
-pub async fn reserve_with_spare(
-    client: &Client,
-    known_sequence: &Sequence,
-    count: u64,
-    spare: u64,
-) -> SqlResult<Block> {
-    let count = count.max(1);
-    for _ in 0..COUNTER_ATTEMPTS {
-        let tickets = take_cached_values(client, known_sequence, count).await?;
-        if tickets.left > 0 {
-            return Ok(known_sequence
-                .advance(value_before_cached(&tickets, known_sequence)?, count.min(tickets.left))?
-                .0);
-        }
-        let txn = client.begin().await?;
-        let sequence = newest_sequence(&txn, known_sequence).await?;
-        let spare = if (sequence.value_id, &sequence.options) == (known_sequence.value_id, &known_sequence.options) {
-            spare
-        } else {
-            0
-        };
-        let (block, value) = sequence.advance(sequence_value(&txn, &sequence).await?, count + spare)?;
-        put_value(&txn, &sequence, value)?;
-        match commit(&txn).await {
-            Ok(commit_ts) if block.count > count => {
-                client.deposit_tickets(tickets, commit_ts, block.count - count).await?;
-                return Ok(Block { count, ..block });
-            }
-            Ok(_) => return Ok(block),
-            // Retry after an unknown commit outcome too. If that commit succeeded, the sequence just gets a gap.
-            Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
-}
-
-/// Returns the unused end of a reserved block of values to the sequence, by moving its last value back from `reserved`
-/// to `used`. Does nothing if the sequence has advanced or was altered since the reservation.
-pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
-    let txn = client.begin().await?;
-    let is_same = newest_sequence(&txn, sequence).await?.version == sequence.version;
-    if is_same && sequence_value(&txn, sequence).await? == (Value { last: reserved, called: true }) {
-        put_value(&txn, sequence, Value { last: used, called: true })?;
-        commit(&txn).await?;
-    }
-    Ok(())
-}
-
-/// Sets the state of a sequence, for `setval`.
-pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
-    for _ in 0..COUNTER_ATTEMPTS {
-        let txn = client.begin().await?;
-        let sequence = newest_sequence(&txn, sequence).await?;
-        put_value(&txn, &sequence, Value { last, called })?;
-        match commit(&txn).await {
-            Ok(_) => return Ok(()),
-            Err(e) if e.is_retryable() => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
 }
 
 /// Returns the key range of all rows and index entries of the table with this storage id.

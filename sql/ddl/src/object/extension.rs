@@ -158,9 +158,9 @@ async fn update(
     check_version(extension, version)?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =
-        BTreeSet::from_iter(members.filter_map(|member| Some(member.statements.first()?.trim().to_owned())));
+        BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));
     let mut missing = extension.statements()?;
-    missing.retain(|statement| !installed.contains(statement.text().trim()));
+    missing.retain(|statement| !installed.contains(member_identity(statement.text())));
     if missing.is_empty() {
         let message = format!("version \"{}\" of extension \"{name}\" is already installed", extension.version);
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
@@ -170,6 +170,12 @@ async fn update(
     // The new version makes concurrent updates of the extension conflict.
     pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
     Ok(Vec::new())
+}
+
+/// Returns the part of a script's statement that identifies its member. A view stays as an earlier release has made it.
+fn member_identity(statement: &str) -> &str {
+    let text = statement.trim();
+    text.split_once(" AS").filter(|_| text.starts_with("CREATE VIEW ")).map_or(text, |(head, _)| head)
 }
 
 /// Runs statements of an extension's script. The objects that they create get consecutive ids.

@@ -190,7 +190,8 @@ pub async fn set_options(
         new.owner =
             column.as_ref().map(|column| resolve_owned_by(&pending.catalog, column, &old.schema)).transpose()?;
     }
-    let value = store::withdraw_tickets(gateway.client(), old).await?;
+    store::sequence::flush(gateway.client(), old).await?;
+    let value = store::sequence::current_value(gateway.client(), old).await?;
     match options.restart {
         Some(to) => restart(gateway, &mut new, to).await?,
         None => check_options(new.options, value.last, new.pg_type)?,

@@ -246,7 +246,7 @@ impl<'a> RowCopier<'a> {
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
                 && !sequence.published
             {
-                store::set_value(client, sequence, *next, false).await?;
+                store::sequence::set_value(client, sequence, *next, false).await?;
             }
         }
         writer.finish().await.map_err(not_created)
@@ -354,7 +354,7 @@ impl<'a> RowCopier<'a> {
                 }
             }
             let txn = client.begin().await?;
-            self.target.insert(&txn, &rows, self.write_options(ConflictCheck::Read)).await.map_err(not_created)?;
+            self.target.insert(&txn, &rows, &[], self.write_options(ConflictCheck::Read)).await.map_err(not_created)?;
             commit(&txn).await?;
         }
         *copied = now;
@@ -411,7 +411,7 @@ async fn commit(txn: &Txn) -> SqlResult<()> {
 
 async fn next_sequence_value(client: &kv::Client, sequence: &Sequence, drawn: &mut Vec<i64>) -> SqlResult<Datum> {
     if drawn.is_empty() {
-        *drawn = store::reserve(client, sequence, DRAWN).await?.values().collect();
+        *drawn = store::sequence::draw(client, sequence, DRAWN).await?.block.values().collect();
         drawn.reverse();
     }
     let value = drawn.pop().ok_or_else(|| SqlError::internal("a sequence gave no value"))?;

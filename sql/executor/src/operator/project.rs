@@ -1,24 +1,51 @@
 //! The Project operator, which computes expressions for each input row.
 
 use catalog::error::SqlResult;
-use planner::plan::Project;
+use planner::plan::{ColumnId, Project, Scalar};
 
+use super::row_buffer::{BATCH_ROWS, RowBuffer};
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 
 #[derive(Default)]
 pub(super) struct ProjectState {
     input: Input,
+    /// Takes the place of `input` in the node that draws sequence values in batches, which must count its rows.
+    batch: Option<Box<RowBuffer>>,
+}
+
+/// Computes a row whose calls of `nextval` also draw the values for `later_rows` more rows.
+pub(super) fn compute_batch_row<'a>(
+    mut columns: impl Iterator<Item = (&'a ColumnId, &'a Scalar)>,
+    later_rows: usize,
+    execution: &mut Execution,
+) -> SqlResult<()> {
+    execution.backend.expect_nextval_calls(1 + later_rows);
+    let result =
+        columns.try_for_each(|(column, scalar)| execution.eval(scalar).map(|value| execution.set(*column, value)));
+    execution.backend.expect_nextval_calls(0);
+    result
 }
 
 impl Operator for ProjectState {
     type Node = Project;
 
-    fn rescan(&mut self, _: NodeRef<Project>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.input.rescan(demand);
+    fn rescan(&mut self, node: NodeRef<Project>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        match execution.plan.nextval_batch_node == Some(node.header.id) {
+            true => self.batch.get_or_insert_default().rescan(demand),
+            false => self.input.rescan(demand),
+        }
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Project>, execution: &mut Execution) -> SqlResult<bool> {
+        if let Some(batch) = &mut self.batch {
+            batch.fill(&node.input, execution, BATCH_ROWS);
+            if !batch.next(&node.input, execution)? {
+                return Ok(false);
+            }
+            let columns = node.columns.iter().map(|(column, scalar)| (column, scalar));
+            return compute_batch_row(columns, batch.len(), execution).map(|()| true);
+        }
         if !self.input.next(&node.input, execution)? {
             return Ok(false);
         }

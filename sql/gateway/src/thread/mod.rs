@@ -52,6 +52,7 @@ pub struct SessionThread {
     is_lockstep: bool,
     admission: Option<&'static Admission>,
     worker: Option<Worker>,
+    sequential_round_trips: u64,
 }
 
 impl SessionThread {
@@ -64,6 +65,11 @@ impl SessionThread {
     /// polled, so the two never run at the same time.
     pub fn in_lockstep() -> Self {
         SessionThread { is_lockstep: true, ..SessionThread::default() }
+    }
+
+    /// Returns the sequential round trips of all futures that have finished here; see [`kv::critical_path`].
+    pub fn sequential_round_trips(&self) -> u64 {
+        self.sequential_round_trips
     }
 
     /// Takes the session's existing thread, or starts a new one. Returns `None` if the OS cannot start a thread.
@@ -91,6 +97,7 @@ impl SessionThread {
         future: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = T> {
         let (sender, output) = oneshot::channel();
+        let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
         async move {
             let (mut offer, mut ended_threads) = (ThreadHandoff::Open, 0_u32);
@@ -115,7 +122,10 @@ impl SessionThread {
                 };
                 (job, ended_threads) = (returned, ended_threads.saturating_add(1));
             }
-            output.await.expect("a finished job has sent its output").unwrap_or_else(|panic| resume_unwind(panic))
+            let result = output.await.expect("a finished job has sent its output");
+            let (value, round_trips) = result.unwrap_or_else(|panic| resume_unwind(panic));
+            self.sequential_round_trips = round_trips;
+            value
         }
     }
 }

@@ -543,7 +543,7 @@ pub(crate) fn is_override(function: u32) -> bool {
 
 /// Maps the oid of FlareDB's own version of a built-in function to PostgreSQL's oid for that function. Returns any
 /// other oid unchanged.
-pub(crate) fn original_oid(function: u32) -> u32 {
+pub fn original_oid(function: u32) -> u32 {
     if is_override(function) { function - OWN_FUNCTIONS } else { function }
 }
 

@@ -7,7 +7,9 @@
 mod columnar;
 mod cursor;
 mod modify;
+mod nextval;
 mod node;
+mod read_ranges;
 mod recheck;
 mod scan;
 mod walk;
@@ -34,6 +36,10 @@ pub struct Plan {
     pub ctes: Vec<CtePlan>,
     /// Number of nodes: every [`Node::id`] is below it.
     pub node_count: usize,
+    /// The id of the Project or Values node that draws the sequence values of many rows at once, if there is one.
+    pub nextval_batch_node: Option<usize>,
+    /// The key range of each index that a scan reads; twice if the scan is likely to need several requests.
+    pub read_ranges: std::sync::Arc<[proto::KeyRange]>,
 }
 
 /// The type and name of one register (a value slot of the executor).

@@ -8,7 +8,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
-use kv::{Scan, ScanOptions, Txn};
+use kv::{SpanOptions, Txn};
 use proto::KeyRange;
 use syntax::scalar::Env;
 use table::{
@@ -27,6 +27,8 @@ use super::{
 pub(super) const ROWS_AT_ONCE: usize = 256;
 /// Extra rows fetched beyond a LIMIT, since the filter may reject some.
 const SPARE_ROWS: usize = 8;
+/// The factor by which each page of index entries is larger than the one before. The stores limit a page's bytes.
+const PAGE_GROWTH: usize = 8;
 
 /// Evaluates the expressions that index columns must equal. Returns `None` if no row can match, for example because a
 /// value is NULL or out of the column's range.
@@ -108,7 +110,8 @@ pub struct IndexRead {
 
 enum EntrySource {
     Points(Vec<Bytes>),
-    Range(Box<Scan>),
+    /// The rest of the range, and the options for its next page.
+    Range(KeyRange, SpanOptions),
     End,
 }
 
@@ -117,14 +120,17 @@ impl IndexRead {
     pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = read_plan_and_index(plan)?;
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
-        let txn = work.reader.txn(read.target.table.storage_id).as_statement();
+        let mut txn = work.reader.txn(read.target.table.storage_id).as_statement();
+        if !work.reader.is_unpublished(read.target.table.storage_id) {
+            txn.expect_reads(&Arc::from([index.form().range(), read.target.table.rows()]));
+        }
+        let remaining_limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
         let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
             _ if limit == Some(0) => EntrySource::End,
             Spans::Points(points) => EntrySource::Points(points),
             Spans::Ranges(ranges) => match ranges.into_iter().next() {
                 Some(range) => {
-                    let options = ScanOptions { range, reverse: read.reverse, ..ScanOptions::default() };
-                    EntrySource::Range(Box::new(txn.scan(options)))
+                    EntrySource::Range(range, SpanOptions { limit: batch_rows(remaining_limit), reverse: read.reverse })
                 }
                 None => EntrySource::End,
             },
@@ -134,7 +140,7 @@ impl IndexRead {
             txn,
             entries,
             row_keys: VecDeque::new(),
-            remaining_limit: limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
+            remaining_limit,
             params: work.params.to_vec(),
             now_us: work.now_us,
             settings: work.settings.clone(),
@@ -146,9 +152,10 @@ impl IndexRead {
         if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_keys().await?) {
             return Ok(None);
         }
-        let count = self.remaining_limit.map_or(ROWS_AT_ONCE, |left| left.saturating_add(SPARE_ROWS).min(ROWS_AT_ONCE));
+        let count = batch_rows(self.remaining_limit);
         let keys: Vec<Bytes> = self.row_keys.drain(..count.min(self.row_keys.len())).collect();
         let found = match keys.as_slice() {
+            keys if let Some(values) = self.txn.get_cached(keys) => values,
             [one] => vec![self.txn.get(one).await?],
             many => self.txn.get_many(many).await?,
         };
@@ -191,18 +198,24 @@ impl IndexRead {
                         }
                     }
                 }
-                EntrySource::Range(scan) => match scan.next_page().await? {
-                    None => self.entries = EntrySource::End,
-                    Some(page) => {
-                        for (key, value) in &page.rows {
-                            self.row_keys.push_back(index.row_key(key, value)?);
-                        }
+                EntrySource::Range(range, options) => {
+                    let page =
+                        self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
+                    for (key, value) in page.rows.iter() {
+                        self.row_keys.push_back(index.row_key(key, value)?);
                     }
-                },
+                    let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_GROWTH), ..*options };
+                    self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
+                }
             }
         }
         Ok(true)
     }
+}
+
+/// Returns how many rows to fetch at a time, given the remaining LIMIT.
+fn batch_rows(remaining_limit: Option<usize>) -> usize {
+    remaining_limit.map_or(ROWS_AT_ONCE, |left| left.saturating_add(SPARE_ROWS).min(ROWS_AT_ONCE))
 }
 
 fn read_plan_and_index(plan: &KeyPlan) -> SqlResult<(&ReadPlan, &IndexCodec)> {

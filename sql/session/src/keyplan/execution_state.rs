@@ -32,6 +32,8 @@ pub struct ExecutionState<'a> {
     /// Whether an UPDATE or DELETE may read its row from a local follower ([`kv::Txn::get_speculative`]). The commit
     /// then verifies that the row was not stale. After an error the statement is retried without this flag.
     pub may_speculate: bool,
+    /// Whether the statement may read at any instant of its run, as under READ COMMITTED.
+    pub may_read_newest: bool,
     /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
     /// conflicts.
     pub locking: Option<RowLocking>,
@@ -60,6 +62,14 @@ impl ExecutionState<'_> {
         };
         WriteOptions { conflict_check, settings: self.settings, plant: self.plant }
     }
+    /// Returns the keys of the parent rows to lock together with the unique keys of these new rows.
+    pub fn remote_parents(&self, table: &Table, rows: &[Vec<Datum>]) -> Vec<bytes::Bytes> {
+        let applies = self.locking(table.storage_id).is_some() && rows.len() <= table::write::MAX_ROWS_WITH_PARENTS;
+        let Some(state) = self.links.as_ref().filter(|_| applies) else { return Vec::new() };
+        let enforcer = ConstraintEnforcer { reader: &self.reader, state };
+        rows.iter().flat_map(|row| enforcer.remote_parents(table, row)).map(|(_, key)| key).collect()
+    }
+
     /// Enforces foreign keys and deferrable constraints for `count` written rows. `change(i)` returns the i-th change.
     pub async fn enforce_constraints<'r>(
         &self,

@@ -19,6 +19,7 @@ mod canonical;
 pub mod compile;
 pub(crate) mod execution_state;
 pub mod explain;
+mod hint;
 mod identity;
 pub mod returning;
 pub mod run;
@@ -89,6 +90,11 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => plan.selection.index.is_none() && plan.selection.filter.is_none(),
         }
     }
+    /// Returns whether the plan is a SELECT without locks, of one value of a unique index.
+    pub fn reads_one_by_index(&self) -> bool {
+        matches!(self, KeyPlan::Read(ReadPlan { lock: None, selection: Selection { index: Some(_), access: Access::Points(points), .. }, .. }) if points.len() == 1)
+    }
+
     /// Returns whether the plan is an INSERT, UPDATE or DELETE.
     pub fn writes(&self) -> bool {
         !matches!(self, KeyPlan::Read(_))

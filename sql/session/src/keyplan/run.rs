@@ -30,6 +30,7 @@ use super::{
     access::KeyValue,
     by_index::{self, IndexRead, key_range},
     execution_state::ExecutionState,
+    hint::HintedLookup,
     returning::Projection,
     stored::StoredRows,
 };
@@ -54,7 +55,7 @@ pub enum Read {
 }
 
 /// Returns the distinct keys of a statement's point lookups, omitting those that no row can have.
-fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
+pub(super) fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     'points: for point in points {
         let mut values = Vec::with_capacity(point.len());
@@ -147,7 +148,7 @@ pub fn project<'r>(
     Ok(())
 }
 
-fn passes_filter(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
+pub(super) fn passes_filter(selection: &Selection, env: &Env<'_>) -> SqlResult<bool> {
     match &selection.filter {
         Some(filter) => Ok(filter.truth(env)? == Some(true)),
         None => Ok(true),
@@ -172,6 +173,14 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<R
     let limit = eval_limit(read, &env)?;
     work.reader.count(Counter::Scans, plan.scanned(), 1);
     let txn = work.reader.txn(read.target.table.storage_id);
+    let needs_snapshot = read.selection.index.is_some() || (read.lock.is_some() && read.selection.filter.is_some());
+    if needs_snapshot
+        && limit != Some(0)
+        && let Some(lookup) = HintedLookup::new(&read.target, &read.selection, work)
+        && let Some(row) = Box::pin(read_by_hint(read, lookup)).await?
+    {
+        return eval_returning(Some(&read.projection), &[row], work).map(Read::Rows);
+    }
     if let (Some(lock), Access::Points(points)) = (&read.lock, &read.selection.access) {
         let keys = row_keys(points, &read.selection, &read.target, txn, &env).await?;
         return Ok(Read::Rows(lock_points(read, lock, work, txn, keys).await?));
@@ -208,6 +217,11 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<R
             })))
         }
     }
+}
+
+async fn read_by_hint(plan: &ReadPlan, lookup: HintedLookup<'_>) -> SqlResult<Option<Vec<Datum>>> {
+    let Some(clause) = &plan.lock else { return lookup.read().await };
+    Ok(lookup.lock(|_, _| Some(clause.mode)).await?.map(|(_, row)| row))
 }
 
 /// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.
@@ -301,7 +315,8 @@ async fn run_insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<R
         rows.push(row);
     }
     let txn = work.reader.txn(plan.target.table.storage_id);
-    plan.target.insert(txn, &rows, work.options(plan.target.table.storage_id)).await?;
+    let parents = work.remote_parents(&plan.target.table, &rows);
+    plan.target.insert(txn, &rows, &parents, work.options(plan.target.table.storage_id)).await?;
     work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
     eval_returning(plan.returning.as_ref(), &rows, work)
@@ -384,14 +399,13 @@ fn assigns_key(plan: &ModifyPlan) -> bool {
     plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
 }
 
-/// Returns the mode in which an UPDATE or DELETE locks the rows under `keys`. An UPDATE of a key column needs a
-/// stronger lock only if the value really changes, so in that case the rows are read first.
-async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
+/// Returns the mode in which an UPDATE or DELETE locks `rows`. They matter only to an UPDATE of a key column, which
+/// needs a stronger lock if the value really changes.
+fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<RowLockMode> {
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
-    let visible_rows = Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
-    Ok(plan.target.update_lock(&changes_of(plan, work, visible_rows)?))
+    Ok(plan.target.update_lock(&changes_of(plan, work, rows)?))
 }
 
 /// Returns the rows that an UPDATE or DELETE changes. Locks them, unless the statement runs without row locks or reads
@@ -404,6 +418,13 @@ async fn rows_to_change(
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
     };
+    if (plan.selection.filter.is_some() || assigns_key(plan))
+        && let Some(lookup) = HintedLookup::new(&plan.target, &plan.selection, work)
+        && let Some(row) =
+            Box::pin(lookup.lock(|key, row| lock_mode(plan, work, vec![(key.clone(), row.to_vec())]).ok())).await?
+    {
+        return Ok(vec![row]);
+    }
     let keys = row_keys(points, &plan.selection, &plan.target, txn, &work.env(&[])).await?;
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return snapshot_rows(&plan.target, &plan.selection, work, txn, keys).await;
@@ -417,7 +438,11 @@ async fn rows_to_change(
     {
         return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
     }
-    let mode = lock_mode(plan, work, txn, &keys).await?;
+    let visible_rows = match assigns_key(plan) {
+        true => Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.clone())).await?,
+        false => Vec::new(),
+    };
+    let mode = lock_mode(plan, work, visible_rows)?;
     let lock = |keys: Vec<Bytes>| async move {
         let rows = match may_violate(plan, work.params) {
             true => Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?,
@@ -523,6 +548,10 @@ where
     }
     if keys.is_empty() {
         return Ok(Vec::new());
+    }
+    if keys.len() > 1 {
+        // Only with a snapshot can the leader tell which of several rows were replaced during a wait.
+        txn.read_ts().await?;
     }
     let place = txn.lock_place();
     let (mut rows, mut unwanted) = (Vec::<(Bytes, _)>::with_capacity(keys.len()), Vec::new());

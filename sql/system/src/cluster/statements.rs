@@ -26,5 +26,6 @@ pub(super) fn add_statement_row(rows: &mut SystemTable, catalog: &CatalogSnapsho
         ("max_ms", Datum::Float8(status.max_ms)),
         ("mean_ms", Datum::Float8(status.mean_ms)),
         ("stddev_ms", Datum::Float8((status.squares / status.calls as f64).sqrt())),
+        ("sequential_round_trips", int_datum(status.sequential_round_trips)),
     ]);
 }

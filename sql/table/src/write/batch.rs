@@ -1,6 +1,7 @@
 //! Writes batches of rows that are already in memory and fire no trigger. Used by COPY, by foreign key actions, and by
 //! simple statements that bypass the general executor.
 
+use bytes::Bytes;
 use catalog::{
     error::SqlResult,
     planted::PlantedSlot,
@@ -32,9 +33,19 @@ pub struct WriteOptions<'a> {
 
 impl Target {
     /// Inserts rows. A duplicate key fails with 23505: immediately, or at commit with `ConflictCheck::AtCommit`.
-    pub async fn insert(&self, txn: &Txn, rows: &[Vec<Datum>], options: WriteOptions<'_>) -> SqlResult<()> {
+    /// `parent_keys` become the [`PendingKeys::parent_keys`] of the last rows.
+    pub async fn insert(
+        &self,
+        txn: &Txn,
+        rows: &[Vec<Datum>],
+        parent_keys: &[Bytes],
+        options: WriteOptions<'_>,
+    ) -> SqlResult<()> {
         let insert = |writer: &mut RowWriter<'_>, at: usize| {
             self.check_row(&rows[at], options.settings)?;
+            if at + 1 == rows.len() {
+                writer.pending.parent_keys = parent_keys.to_vec();
+            }
             writer.insert(&rows[at], &[]).map(|_| heap_bytes(&rows[at]))
         };
         self.write_each(txn, rows.len(), options, insert).await

@@ -28,7 +28,7 @@ pub mod target;
 pub use batch::WriteOptions;
 pub use bulk::BulkWriter;
 pub use locking::{ConflictCheck, Isolation, RowLocking};
-pub use pending_keys::PendingKeys;
+pub use pending_keys::{MAX_ROWS_WITH_PARENTS, PendingKeys};
 pub use row_ids::RowIds;
 pub use row_writer::{NewVersion, RowWriter, sequential_order};
 pub use target::Target;

@@ -10,6 +10,8 @@ use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_wri
 /// The number of written index entries after which the transaction must get a chance to flush its write buffer to the
 /// stores. Counting rows is not enough, because an inverted index can have thousands of entries for one row.
 const MAX_ENTRIES: usize = 200_000;
+/// A statement locks parents together with unique keys only if it inserts at most this many rows.
+pub const MAX_ROWS_WITH_PARENTS: usize = 64;
 
 /// The keys written to one table that have not been locked or checked for duplicates yet.
 #[derive(Default)]
@@ -18,6 +20,9 @@ pub struct PendingKeys {
     new_keys: Vec<(Bytes, Bytes)>,
     /// The keys of written index entries that only have to be locked, without a check for duplicates.
     lock_only_keys: Vec<Bytes>,
+    /// The parent rows to lock in the same round trip, for the foreign key checks that follow. Their tables must be
+    /// locked, and no further unique keys of the statement may follow.
+    pub parent_keys: Vec<Bytes>,
     /// Whether the pending unique keys will be checked by reading them ([`ConflictCheck::Read`]), not by locking them.
     is_read: bool,
     /// A view of the transaction from before it wrote the keys in `new_keys`. Reading such a key through it reveals a
@@ -75,7 +80,7 @@ impl PendingKeys {
         if self.is_empty() {
             return Ok(());
         }
-        let PendingKeys { new_keys: new, lock_only_keys: locks, txn_before_writes: before, .. } =
+        let PendingKeys { new_keys: new, lock_only_keys: locks, parent_keys, txn_before_writes: before, .. } =
             std::mem::replace(self, PendingKeys::new(self.is_read));
         let keys = || Vec::from_iter(new.iter().map(|(key, _)| key.clone()));
         let duplicate = match (conflict_check, before) {
@@ -84,7 +89,7 @@ impl PendingKeys {
                 Box::pin(before.get_many(&keys())).await?.iter().position(Option::is_some)
             }
             (ConflictCheck::Locked(locking), _) => {
-                Box::pin(lock_and_find_duplicate(target, txn, locking, keys(), locks)).await?
+                Box::pin(lock_and_find_duplicate(target, txn, locking, keys(), locks, &parent_keys)).await?
             }
         };
         duplicate.map_or(Ok(()), |at| Err(duplicate_error(target, txn, &new[at])))
@@ -99,11 +104,12 @@ async fn lock_and_find_duplicate(
     locking: &RowLocking,
     mut keys: Vec<Bytes>,
     others: Vec<Bytes>,
+    parent_keys: &[Bytes],
 ) -> SqlResult<Option<usize>> {
     let new = keys.len();
     keys.extend(others);
     let lock = RowLock { absent: true, ..locking.request(RowLockMode::KeyWrite, OnLocked::Wait) };
-    let rows = txn.lock_written(&keys, &lock).await?;
+    let rows = txn.lock_written(&keys, &lock, parent_keys).await?;
     for (at, (key, row)) in keys[..new].iter().zip(&rows).enumerate() {
         let Some(value) = &row.value else { continue };
         check_duplicate(txn, key, row)?;

@@ -129,9 +129,13 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedFromTheFuture),
     #[cfg(feature = "planted-bugs")]
-    Bug::Kv(kv::planted::Planted::CachedAboveResolvedTs),
+    Bug::Kv(kv::planted::Planted::ReadBelowReadIndex),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::BarrierOmitsKeysInFlight),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedWithoutMaxTs),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::KeepStaleReserve),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::FollowerAfterLoad),
     #[cfg(feature = "planted-bugs")]

@@ -10,7 +10,7 @@ use catalog::{
 use gateway::{Gateway, config::Startup};
 use proto::KeyRange;
 use session::SqlNode;
-use session::{LocalSession, Session, Step};
+use session::{LocalSession, Step};
 
 use crate::runtime::World;
 
@@ -101,7 +101,7 @@ pub struct Connection {
 
 impl Connection {
     /// Returns the server-side session of this connection.
-    pub fn session(&self) -> &Session {
+    pub fn session(&self) -> &LocalSession {
         &self.session
     }
 

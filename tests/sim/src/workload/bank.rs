@@ -380,7 +380,7 @@ pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
 pub(super) async fn read_counter(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
     if let Some(txn) = cached_reads::maybe_prefer_local(txn) {
-        // The first scan asks the leader to publish the snapshot, so that a follower can answer the second.
+        // The first scan passes the read barrier, so that a follower's row cache can answer the second.
         cached_reads::scan(&txn, range.clone()).await?;
         return Ok(cached_reads::scan(&txn, range)
             .await?

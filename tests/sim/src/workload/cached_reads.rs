@@ -1,5 +1,5 @@
 //! Reads as the SQL executor makes them: from the row cache of the node's own store if that can answer, and otherwise
-//! by a request. Through a handle from `kv::Txn::repeating`, that store may be a follower.
+//! by a request. After a read barrier, that store may be a follower.
 
 use bytes::Bytes;
 use kv::{Error, SpanOptions, Txn};
@@ -17,7 +17,13 @@ fn txn_random(txn: &Txn) -> u64 {
 
 /// For half of all transactions, returns a handle that prefers the node's own replicas.
 pub(super) fn maybe_prefer_local(txn: &Txn) -> Option<Txn> {
-    (txn_random(txn) < 2).then(|| txn.repeating())
+    (txn_random(txn) < 2).then(|| with_barrier(txn.clone()))
+}
+
+/// Returns a handle whose first read at another node sends a read barrier for all regions.
+pub(super) fn with_barrier(mut txn: Txn) -> Txn {
+    txn.expect_reads(&vec![KeyRange::default(); 2].into());
+    txn
 }
 
 /// Returns the value of `key`.

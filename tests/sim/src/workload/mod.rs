@@ -11,6 +11,7 @@ pub mod feed;
 pub mod large;
 pub mod register;
 pub mod row_locks;
+pub mod sequence;
 pub mod space;
 pub mod stale_reads;
 

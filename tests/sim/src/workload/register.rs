@@ -209,8 +209,8 @@ impl Registers for kv::Client {
     }
 }
 
-/// Reads `key` in a new snapshot. Half of these reads are made twice, because the first asks the leader to publish the
-/// snapshot, and the node's own follower can then answer the second. Different answers give a value never written.
+/// Reads `key` in a new snapshot. Half of these reads are made twice, because the first passes the read barrier,
+/// and a follower's row cache can then answer the second. Different answers give a value never written.
 async fn read_in_snapshot(client: &kv::Client, key: Bytes) -> Result<Option<Bytes>, kv::Error> {
     let txn = client.begin().await?;
     let Some(txn) = cached_reads::maybe_prefer_local(&txn) else { return txn.get(&key).await };

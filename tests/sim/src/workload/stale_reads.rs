@@ -174,7 +174,7 @@ impl StaleReadWorkload {
         };
         let key = bank::loaded_key(id);
         let loaded = async {
-            let txn = client.begin().await?.repeating();
+            let txn = cached_reads::with_barrier(client.begin().await?);
             cached_reads::get(&txn, key.clone()).await?;
             let mut rows = kv::SortedRunBuilder::default();
             rows.push(&key, &bank::encode_number(id));
@@ -219,9 +219,10 @@ impl StaleReadWorkload {
         let near = !is_cached && environment.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
         let (txn, way) = match is_cached {
-            true => {
-                (txn.repeating(), [ReadMethod::CachedKeys, ReadMethod::CachedSpans][environment.rng.random_range(0..2)])
-            }
+            true => (
+                cached_reads::with_barrier(txn),
+                [ReadMethod::CachedKeys, ReadMethod::CachedSpans][environment.rng.random_range(0..2)],
+            ),
             false => (
                 txn,
                 [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][environment.rng.random_range(0..3)],

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "planted-bugs")]
 mod planted;
+#[cfg(feature = "sql")]
+mod round_trips;
 mod runtime;
 mod suite;
 mod verify;

@@ -2,9 +2,10 @@
 //!
 //! If a bug is not found, either a kind of fault is missing or a checker overlooks the anomaly.
 //!
-//! Four bugs need a timing that few seeds hit, so they are tested elsewhere:
+//! These bugs need a timing that few seeds hit, so they are tested elsewhere:
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
-//! - `CheckLocksBeforeTimestamp` in `kv`'s test `local::row_locks`
+//! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
+//! - `CheckLocksBeforeTimestamp` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;
@@ -133,8 +134,13 @@ fn a_cached_row_from_the_future_is_found() {
 }
 
 #[test]
-fn a_cached_row_of_a_follower_that_lags_is_found() {
-    must_be_found(Kind::Bank, 5, Bug::Kv(Kv::CachedAboveResolvedTs));
+fn a_follower_that_reads_below_its_read_index_is_found() {
+    must_be_found(Kind::Bank, 20, Bug::Kv(Kv::ReadBelowReadIndex));
+}
+
+#[test]
+fn a_read_barrier_that_omits_writes_in_flight_is_found() {
+    must_be_found(Kind::Bank, 20, Bug::Kv(Kv::BarrierOmitsKeysInFlight));
 }
 
 #[test]
@@ -270,6 +276,11 @@ fn a_resolved_timestamp_that_passes_a_lock_is_found() {
 #[test]
 fn a_change_lost_at_a_split_is_found() {
     must_be_found(Kind::Feed, 10, Bug::Kv(Kv::FeedIgnoresSplit));
+}
+
+#[test]
+fn a_reserve_that_outlives_its_version_is_found() {
+    must_be_found(Kind::Sequence, 10, Bug::Kv(Kv::KeepStaleReserve));
 }
 
 #[test]

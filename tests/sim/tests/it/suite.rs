@@ -66,6 +66,11 @@ fn suite_of(kind: Kind, seeds: u64, required: &[&'static str]) {
 }
 
 #[test]
+fn values_of_sequences_are_distinct_and_in_order() {
+    suite(Kind::Sequence, &["draws from sequences"]);
+}
+
+#[test]
 fn registers_in_stores_are_linearizable() {
     suite(
         Kind::Stores,

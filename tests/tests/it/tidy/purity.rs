@@ -19,7 +19,7 @@ const PURE: &[&str] = &[
     "kv/src/row_cache/",
     "kv/src/sorted_run.rs",
     "kv/src/packed.rs",
-    "kv/src/tickets.rs",
+    "kv/src/sequence.rs",
     "kv/src/codec",
     "kv/src/mvcc",
     "kv/src/txn/",

@@ -114,6 +114,9 @@ pub(super) struct RunOptions {
     /// The number of terminals. Servers and home warehouses are assigned to them round-robin.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
+    /// Sends each transaction to a random server, as a pool behind a load balancer does.
+    #[arg(long)]
+    random_server: bool,
     /// The duration of the run, in seconds.
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: u64,

@@ -47,7 +47,8 @@ pub(super) struct Terminal<'a> {
     number: u64,
     /// The index of the current server, modulo the number of servers. Each failover increments it.
     server_index: usize,
-    session: Option<Session>,
+    /// For each server, the terminal's open session while no transaction uses it.
+    sessions: Vec<Option<Session>>,
 }
 
 impl<'a> Terminal<'a> {
@@ -65,7 +66,7 @@ impl<'a> Terminal<'a> {
             deadline: until,
             number: terminal_number,
             server_index: terminal_number as usize,
-            session: None,
+            sessions: (0..drive.server_count()).map(|_| None).collect(),
         }
     }
 
@@ -78,6 +79,9 @@ impl<'a> Terminal<'a> {
             let (keying, mean_thinking) = input.kind().keying_and_think_seconds();
             if self.options.think_times {
                 self.wait(keying).await;
+            }
+            if self.options.random_server {
+                self.server_index = inputs.random.0.random_range(0..self.sessions.len());
             }
             self.run_with_retries(inputs.warehouse, &input).await?;
             if self.options.think_times {
@@ -116,11 +120,15 @@ impl<'a> Terminal<'a> {
         Ok(())
     }
 
+    fn current_session(&mut self) -> &mut Option<Session> {
+        &mut self.sessions[self.server_index % self.driver.server_count()]
+    }
+
     /// Takes the terminal's open session, or connects a new one. If connecting fails, returns `None` and switches to
     /// the next server.
     async fn take_session(&mut self) -> Option<Session> {
-        if self.session.is_some() {
-            return self.session.take();
+        if let Some(session) = self.current_session().take() {
+            return Some(session);
         }
         let opened =
             self.driver.connect_at_level(self.driver.server(self.server_index), self.options.isolation.level()).await;
@@ -139,7 +147,7 @@ impl<'a> Terminal<'a> {
             Transaction { attempt: TransactionAttempt::new(&session), driver: drive, report, warehouse };
         let error = match timeout(drive.timeout, transaction.run(input)).await {
             Ok(Ok(completion)) => {
-                self.session = Some(session);
+                *self.current_session() = Some(session);
                 return Ok(AttemptOutcome::Complete(completion));
             }
             Ok(Err(Failure::WrongAnswer(description))) => bail!("{}: {description}", input.kind().name()),
@@ -158,7 +166,7 @@ impl<'a> Terminal<'a> {
             && is_of(CONFLICT)
             && matches!(timeout(drive.timeout, session.batch_execute("ROLLBACK")).await, Ok(Ok(())))
         {
-            self.session = Some(session);
+            *self.current_session() = Some(session);
         } else {
             drop(session);
             self.server_index += 1;

@@ -247,7 +247,7 @@ impl DatabaseCopy<'_> {
     fn system_records(&self) -> BTreeMap<Bytes, SystemRecord> {
         let mut all = BTreeMap::new();
         for sequence in self.source_catalog.sequences().filter(|sequence| is_permanent(&sequence.schema)) {
-            all.insert(store::sequence_value_key(sequence), SystemRecord::SequenceValue(self.ids.id(sequence.id)));
+            all.insert(store::sequence::value_key(sequence), SystemRecord::SequenceValue(self.ids.id(sequence.id)));
         }
         for table in self.tables() {
             let id = self.ids.id(table.id);
@@ -312,7 +312,7 @@ impl DatabaseCopy<'_> {
         let new_oid = |oid| self.ids.oid(oid);
         Ok(match kind {
             SystemRecord::SequenceValue(id) => {
-                self.new_catalog.sequence(id).map(|sequence| (store::sequence_value_key(sequence), stored))
+                self.new_catalog.sequence(id).map(|sequence| (store::sequence::value_key(sequence), stored))
             }
             SystemRecord::RowCount(id) => Some((statistics_key(PARTITIONED_ROWS, id), stored)),
             SystemRecord::Columns(id) => {

@@ -256,8 +256,31 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
     }
 
+    /// Has the remote parents of a new row locked in the same round trip as its unique keys, if no function or trigger
+    /// can notice that.
+    fn lock_parents_with_keys(&mut self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
+        let is_plain = self.state.is_only_write && super::is_plain_insert(self.node) && !self.node.effects.calls_users;
+        if !is_plain
+            || self.state.is_optimistic
+            || table.oid != self.node.relation.oid
+            || table.table().foreign_keys.is_empty()
+        {
+            return Ok(());
+        }
+        if self.state.row_number > table::write::MAX_ROWS_WITH_PARENTS as u64 {
+            self.writer(table).pending.parent_keys.clear();
+            return Ok(());
+        }
+        for (parent, key) in self.session.integrity().remote_parents(table.table(), row) {
+            self.execution.lock_tables(&[(parent, super::Mode::RowShare)])?;
+            self.writer(table).pending.parent_keys.push(key);
+        }
+        Ok(())
+    }
+
     /// Inserts a row that has passed its checks. The keys in `reserved` are already locked and known to be unused.
     pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
+        self.lock_parents_with_keys(table, row)?;
         self.writer(table).insert(row, reserved)?;
         self.count_written_row(table, Operation::Insert, row_bytes(row))?;
         self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;

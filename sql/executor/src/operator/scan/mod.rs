@@ -34,12 +34,6 @@ use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 /// matters if the join never runs the rescans that it announced.
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
-/// A scan that runs again for each outer row sends this many small requests to the leaders. After that it prefers this
-/// node's replicas, which costs a leader some messages and then saves a round trip for each outer row.
-const LEADER_REQUESTS: u32 = 3;
-/// A request for the rows of fewer outer rows than this counts as small.
-const SMALL_BATCH_SCANS: usize = 16;
-
 /// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
     /// The serialized values of the outer row's columns, which identify the rescan when it starts.
@@ -69,8 +63,6 @@ pub(super) struct ScanState {
     output: Option<ScanProjection>,
     corrections: Option<Box<CorrectionMerge>>,
     row_bytes: usize,
-    /// The number of small requests so far, if the scan depends on outer rows.
-    small_requests: u32,
 }
 
 impl Operator for ScanState {
@@ -223,13 +215,7 @@ impl ScanState {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
             Access::KeySet(_) | Access::Nearest(_) => (None, false),
         };
-        let mut txn = txn_of(node, execution);
-        if !node.header.outer_columns.is_empty() && self.prefetched_cursors.len() < SMALL_BATCH_SCANS {
-            self.small_requests = self.small_requests.saturating_add(1);
-            if self.small_requests > LEADER_REQUESTS && !execution.state.reader.is_unpublished(node.table.storage_id) {
-                txn = std::borrow::Cow::Owned(txn.repeating());
-            }
-        }
+        let txn = txn_of(node, execution);
         let read = IndexRead { txn: &txn, rows_of, reverse };
         if self.prefetched_cursors.is_empty() {
             if read.fill_from_cache(&mut self.cursor) {

@@ -12,6 +12,7 @@ use catalog::{
     types::Datum,
 };
 use gateway::Gateway;
+use kv::critical_path::PathMark;
 use proto::wire::{CountersRequest, StatementsRequest, gateway_request::Body};
 use table::{
     counters::{Counter, SessionCounters, Totals},
@@ -344,9 +345,10 @@ impl TransactionAccess<'_> {
 }
 
 /// Adds a completed statement to `pg_stat_statements`. Its row count is taken from the command tag.
-pub(crate) fn count_statement(view: &SessionView<'_>, sql: &str, tag: &str, started: kv::Instant) {
+pub(crate) fn count_statement(view: &SessionView<'_>, sql: &str, tag: &str, (started, mark): (kv::Instant, PathMark)) {
     let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
     let by = (view.snapshot().user(), oids::database(view.backend.database.id));
     let search_path = view.settings.show(SEARCH_PATH).unwrap_or_default();
-    view.gateway.statements().record(by, (sql, search_path), rows, view.gateway.config().clock.now().since(started));
+    let time = view.gateway.config().clock.now().since(started);
+    view.gateway.statements().record(by, (sql, search_path), rows, time, mark.round_trips());
 }

@@ -2,8 +2,8 @@
 //!
 //! At READ COMMITTED each statement of a VOLATILE function sees the commits before its start, which costs a request to
 //! PD. Consecutive reads share one snapshot instead, as long as the session has learnt nothing about other sessions in
-//! between. That cannot be told from a function that has run faster. From the third read at one snapshot on, this
-//! node's replicas answer, so a loop of reads needs no round trips.
+//! between. That cannot be told from a function that has run faster. They also share a read barrier, so this node's
+//! replicas answer, and a loop of reads needs no round trips.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,20 +13,16 @@ use std::{
 
 use catalog::{CatalogSnapshot, error::SqlResult};
 use executor::plan_cache::CachedQuery;
-use kv::Instant;
+use kv::{Instant, ReadBarrier};
 use pg::{CallScope, call_scope::SnapshotChoice};
-use proto::Timestamp;
 use table::reader::Reader;
 
 use super::SessionHost;
 use crate::session::Session;
 
 /// How long reads may share a snapshot. A loop that polls a table without sleeping sees a commit at most this much
-/// later. A new snapshot costs about five round trips, until the own replicas can serve it.
+/// later. A new snapshot costs about three round trips, until the own replicas can serve it.
 const SHARING_TIME: Duration = Duration::from_millis(50);
-/// The number of reads at one snapshot that go to the leaders. Using the own replicas costs a leader some messages,
-/// which only a longer series repays.
-const LEADER_READS: u32 = 2;
 
 thread_local! {
     /// The number of calls of [`note_observation`] on this session's thread.
@@ -57,8 +53,7 @@ struct SharedSnapshot {
 #[derive(Default)]
 pub struct NestedReads {
     shared_snapshot: RefCell<Option<Box<SharedSnapshot>>>,
-    /// The timestamp of the last read if it was known by then, and the number of reads in a row at its snapshot.
-    snapshot_streak: Cell<(Option<Timestamp>, u32)>,
+    barrier: RefCell<Option<ReadBarrier>>,
 }
 
 impl SessionHost<'_> {
@@ -84,7 +79,7 @@ impl SessionHost<'_> {
             }
         };
         Ok(reader
-            .map(|reader| if only_reads(query) && self.extend_streak(&reader) { reader.repeating() } else { reader }))
+            .map(|reader| reader.sharing_barrier(&mut self.reads.barrier.borrow_mut(), session.snapshot().version)))
     }
 
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
@@ -103,13 +98,5 @@ impl SessionHost<'_> {
         let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
         self.reads.shared_snapshot.replace(Some(Box::new(shared)));
         Ok(reader)
-    }
-
-    /// Counts a read, and returns whether more than [`LEADER_READS`] in a row have had its snapshot.
-    fn extend_streak(&self, reader: &Reader) -> bool {
-        let ((last, count), read_ts) = (self.reads.snapshot_streak.get(), reader.main().read_ts_taken());
-        let count = if read_ts.is_some() && (last.is_none() || last == read_ts) { count.saturating_add(1) } else { 1 };
-        self.reads.snapshot_streak.set((read_ts, count));
-        count > LEADER_READS
     }
 }

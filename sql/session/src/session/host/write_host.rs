@@ -97,6 +97,10 @@ impl WriteBackend for SessionHost<'_> {
         ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)
     }
 
+    fn expect_nextval_calls(&self, count: usize) {
+        self.session.borrow().backend.sequences.expect_calls(count as u64);
+    }
+
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
         super::nested_reads::note_observation();
         let mut session = self.session.borrow_mut();
@@ -150,12 +154,12 @@ fn prepare_fk_action(
         let catalog = access.snapshot();
         // A foreign key action is exempt from privilege checks and row security, so analyse it without a user.
         // Ignore the caller's search path too, which could substitute other operators.
-        let parameter_types =
-            types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
-        let schemas =
-            parameter_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
-        let session_snapshot =
-            pg::SessionSnapshot { user: pg::User::default(), schemas, ..access.view().session_snapshot() };
+
+        let session_snapshot = pg::SessionSnapshot {
+            user: pg::User::default(),
+            schemas: Default::default(),
+            ..access.view().session_snapshot()
+        };
         let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
         let names = analyzer_catalog::of(&action.text, &catalog)?;
         // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.

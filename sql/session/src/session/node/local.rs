@@ -59,6 +59,11 @@ impl LocalSession {
         &self.backend
     }
 
+    /// Returns the sequential round trips of all statements so far; see [`kv::critical_path`].
+    pub fn sequential_round_trips(&self) -> u64 {
+        self.thread.sequential_round_trips()
+    }
+
     /// Handles a Query message; see [`Session::simple`].
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.session.as_mut().ok_or_else(session_ended_error)?.simple(sql).await

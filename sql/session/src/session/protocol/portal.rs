@@ -10,6 +10,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, PgType},
 };
+use kv::critical_path::PathMark;
 use syntax::Command;
 
 use super::step::{RowBatch, RowShape, Step};
@@ -101,7 +102,7 @@ pub(crate) struct Portal {
     /// For a resumed portal, the number of rows that the current Execute has sent. `None` until the portal is resumed.
     pub resumed_rows: Option<u64>,
     /// When the statement started; recorded only while `pg_stat_statements` is collecting statistics.
-    pub started: Option<kv::Instant>,
+    pub started: Option<(kv::Instant, PathMark)>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
 }

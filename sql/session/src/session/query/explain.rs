@@ -14,7 +14,7 @@ use executor::{
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
-use kv::RoundTrips;
+use kv::{RoundTrips, critical_path::PathMark};
 use pg::{Value, ddl::Utility};
 use planner::{
     explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
@@ -56,10 +56,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let rows = self.explain_rows(explain, &outer.plan.param_types, &outer.params).await?;
-            if single {
-                self.commit().await?;
-            }
+            let rows = self.explain_rows(explain, &outer.plan.param_types, &outer.params, single).await?;
             let column_type = explain.result_type().plain();
             let datums = rows.into_iter().map(|row| values::datum(Value::Text(row), column_type));
             let datums = datums.collect::<SqlResult<Vec<Datum>>>()?;
@@ -78,15 +75,18 @@ impl Session {
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = without_key_plan(&explain.inner.command);
-        self.explain_rows(&explain, &[], &[]).await
+        self.explain_rows(&explain, &[], &[], false).await
     }
 
+    /// Returns the output of an EXPLAIN. With `commits` it commits first, so that the commit's round trips count.
     async fn explain_rows(
         &mut self,
         explain: &ExplainStatement,
         types: &[PgType],
         params: &[Datum],
+        commits: bool,
     ) -> SqlResult<Vec<String>> {
+        let mark = PathMark::now();
         self.open_transaction(false)?;
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
@@ -95,11 +95,20 @@ impl Session {
         };
         self.transaction.round_trips = outer_trips;
         let returned = self.transaction().return_unused_values();
-        let queries = queries?;
+        let mut queries = queries?;
+        returned?;
+        if commits {
+            self.commit().await?;
+        }
+        if let Some(last) = queries.last_mut().filter(|_| explain.options.analyze && explain.options.summary)
+            && let round_trips @ 1.. = mark.round_trips() as usize
+        {
+            last.summary.insert(0, ("Sequential Round Trips", round_trips.into()));
+        }
         // IF NOT EXISTS found that the table exists.
         let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
         let has_rows = !is_skipped || !matches!(explain.options.format, explain::Format::Text);
-        returned.map(|()| if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
+        Ok(if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
     }
 
     /// Produces the EXPLAIN output for an inner statement that is a query, DML, EXECUTE or DECLARE.

@@ -15,12 +15,14 @@ use catalog::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{statement_statistics, thread};
+use kv::critical_path::PathMark;
 use table::{
     counters::Counter,
     write::{Isolation, RowLocking},
 };
 
 use super::query_portal::BoundPlan;
+use crate::session::transaction::FirstSnapshot;
 use crate::{
     keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
@@ -85,8 +87,8 @@ impl Session {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check_not_failed()?;
         }
-        portal.started =
-            statement_statistics::are_counted(&self.catalog.current()).then(|| self.gateway.config().clock.now());
+        portal.started = statement_statistics::are_counted(&self.catalog.current())
+            .then(|| (self.gateway.config().clock.now(), PathMark::now()));
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_rows_statement(portal, last).await;
         }
@@ -251,6 +253,10 @@ impl Session {
         if self.settings.parsed.reads_nearest {
             Box::pin(self.transaction().begin_follower_read(&plan, single)).await?;
         }
+        let open = self.open_transaction(false)?;
+        if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
+            open.first_snapshot = FirstSnapshot::InBackground;
+        }
         let started = match &plan.kind {
             PlanKind::Query(statement) => {
                 let started = self.start_in_executor(statement, portal, bound, single, is_retry);
@@ -306,7 +312,8 @@ impl Session {
         }
         let access = &mut self.transaction();
         let is_blind = newest && !is_retry && is_blind_write(access, plan)?;
-        if is_blind || access.open(false)?.explicit {
+        let is_one_read = newest && matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.reads_one_by_index());
+        if is_blind || is_one_read || access.open(false)?.explicit {
             access.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
@@ -576,6 +583,15 @@ impl Session {
     }
 }
 
+/// Returns whether the statement may send lock requests before it needs its snapshot. A user's function could change the
+/// schema, which needs a current start timestamp.
+fn starts_with_row_locks(plan: &StatementPlan) -> bool {
+    match &plan.kind {
+        PlanKind::Key(key_plan) => key_plan.writes() || key_plan.locks(),
+        _ => plan.queries().iter().all(|query| query.writes && !query.statement().calls_users()),
+    }
+}
+
 /// Returns whether the statement is a write that needs no snapshot, because it reads only rows that it locks.
 fn is_blind_write(access: &mut TransactionAccess<'_>, plan: &StatementPlan) -> SqlResult<bool> {
     let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
@@ -597,8 +613,10 @@ fn run_key_plan<'a>(
         let now_us = access.open(false)?.now_us;
         let settings = access.view().settings_at(now_us);
 
+        let may_read_newest = !access.open(false)?.isolation.keeps_snapshot() && !reader.main().is_historical();
         let work = ExecutionState {
             reader,
+            may_read_newest,
             params,
             now_us,
             settings: &settings,

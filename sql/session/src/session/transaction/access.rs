@@ -17,6 +17,7 @@ use table::{
 
 use super::{OpenTransaction, TransactionState};
 use crate::session::TransactionAccess;
+use crate::session::transaction::FirstSnapshot;
 
 impl TransactionAccess<'_> {
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
@@ -33,7 +34,7 @@ impl TransactionAccess<'_> {
         let txn = self.locking_txn().await?;
         self.transaction.update_recorder(&txn, self.catalog, self.backend);
         let open = self.open(false)?;
-        let was_only_for_locks = std::mem::take(&mut open.is_only_for_locks);
+        let was_only_for_locks = std::mem::take(&mut open.first_snapshot) == FirstSnapshot::AtFirstRead;
         Ok(match open.isolation {
             _ if !has_begun => txn,
             Isolation::ReadUncommitted | Isolation::ReadCommitted => txn.at_fresh_snapshot(),
@@ -65,6 +66,9 @@ impl TransactionAccess<'_> {
             return Ok(txn.clone());
         }
         let txn = match open.isolation {
+            Isolation::ReadCommitted if open.first_snapshot == FirstSnapshot::InBackground => {
+                client.begin_without_waiting().await?
+            }
             Isolation::ReadUncommitted | Isolation::ReadCommitted | Isolation::RepeatableRead => client.begin().await?,
             Isolation::Serializable => client.begin_serializable().await?,
         };
@@ -75,7 +79,8 @@ impl TransactionAccess<'_> {
     /// Begins the transaction with a prefetched timestamp if one is available, which saves a round trip to PD.
     ///
     /// Such a timestamp may be old, so it can serve as the transaction's id but not as its snapshot. Use this only
-    /// where that snapshot is never read: in a READ COMMITTED block, or for a write that locks every row it reads.
+    /// where that snapshot is never read: in a READ COMMITTED block, for a single read, or for a write that locks
+    /// every row it reads.
     pub(crate) fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -90,7 +95,7 @@ impl TransactionAccess<'_> {
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
     pub(crate) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
-        (open.txn, open.is_only_for_locks) = (Some(txn.clone()), true);
+        (open.txn, open.first_snapshot) = (Some(txn.clone()), FirstSnapshot::AtFirstRead);
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());

@@ -4,6 +4,7 @@
 use catalog::error::{SqlError, SqlResult, SqlState};
 use executor::plan_cache::CachedQuery;
 
+use crate::session::transaction::FirstSnapshot;
 use crate::{
     keyplan::{KeyPlan, ModifyPlan},
     plan::{PlanKind, StatementPlan},
@@ -82,7 +83,7 @@ impl TransactionAccess<'_> {
             if !open.savepoints.is_empty() {
                 return too_late("cannot set transaction read-write mode inside a read-only transaction");
             }
-            if open.reads_nearest || (open.txn.is_some() && !open.is_only_for_locks) {
+            if open.reads_nearest || (open.txn.is_some() && open.first_snapshot != FirstSnapshot::AtFirstRead) {
                 return too_late("transaction read-write mode must be set before any query");
             }
         }

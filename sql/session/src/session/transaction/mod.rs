@@ -63,13 +63,24 @@ use crate::session::functions::xid;
 /// is limited because a store may be unreachable.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// When a transaction gets its first snapshot.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum FirstSnapshot {
+    /// When its KV transaction begins, or has begun.
+    #[default]
+    AtBegin,
+    /// Under READ COMMITTED, while its first locks are requested ([`kv::Client::begin_without_waiting`]).
+    InBackground,
+    /// At its first read, because its KV transaction has only taken locks so far.
+    AtFirstRead,
+}
+
 pub struct OpenTransaction {
     /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
     pub explicit: bool,
     /// The KV transaction, begun by the first statement that reads, writes or locks.
     pub txn: Option<Txn>,
-    /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
-    pub is_only_for_locks: bool,
+    pub first_snapshot: FirstSnapshot,
     /// The value of `now()`, in microseconds since 1970 UTC.
     pub now_us: i64,
     /// The transaction's uncommitted schema changes.
@@ -98,13 +109,16 @@ impl OpenTransaction {
     /// Returns the transaction's snapshot timestamp under REPEATABLE READ or SERIALIZABLE. `None` under READ COMMITTED,
     /// or if the snapshot is not taken yet.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
-        self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.is_only_for_locks)?.read_ts_taken()
+        self.txn
+            .as_ref()
+            .filter(|_| self.isolation.keeps_snapshot() && self.first_snapshot != FirstSnapshot::AtFirstRead)?
+            .read_ts_taken()
     }
 
     /// Fails with 25001 for a change of the isolation level after the first query.
     pub(crate) fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
         if self.txn.is_some() && self.isolation != isolation {
-            if !self.is_only_for_locks {
+            if self.first_snapshot != FirstSnapshot::AtFirstRead {
                 let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
                 return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
@@ -287,7 +301,7 @@ impl Transaction {
             let open = OpenTransaction {
                 explicit,
                 txn: None,
-                is_only_for_locks: false,
+                first_snapshot: FirstSnapshot::AtBegin,
                 now_us: self.message_us.take().unwrap_or_else(|| gateway.now_us()) as i64,
                 pending: None,
                 read_only: settings.parsed.default_read_only,

@@ -14,6 +14,7 @@ use table::write::Isolation;
 
 use super::OpenTransaction;
 use crate::session::TransactionAccess;
+use crate::session::transaction::FirstSnapshot;
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -37,7 +38,7 @@ impl OpenTransaction {
         if !self.savepoints.is_empty() {
             return too_late("cannot be called within a subtransaction");
         }
-        if self.txn.is_some() && !self.is_only_for_locks {
+        if self.txn.is_some() && self.first_snapshot != FirstSnapshot::AtFirstRead {
             return too_late("must be called before any query");
         }
         self.deferrable = deferrable;
@@ -69,7 +70,7 @@ impl TransactionAccess<'_> {
             waited?;
             if txn.make_snapshot_safe() {
                 let open = self.open(false)?;
-                open.is_only_for_locks = false;
+                open.first_snapshot = FirstSnapshot::AtBegin;
                 return Ok(open.txn.insert(txn).clone());
             }
         }

@@ -9,6 +9,7 @@ use proto::Timestamp;
 use table::write::Isolation;
 
 use crate::session::TransactionAccess;
+use crate::session::transaction::FirstSnapshot;
 
 fn format_snapshot_id(pid: u32, ts: Timestamp) -> String {
     format!("{pid:08X}-{:016X}-1", ts.0)
@@ -71,7 +72,7 @@ impl TransactionAccess<'_> {
                 "cannot import a snapshot from a different database",
             ));
         }
-        self.adopt_txn(&txn)?.is_only_for_locks = false;
+        self.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
         if exporter.exported_snapshot == ts.0 {
             self.backend.set_slot_snapshot();
         }

@@ -31,6 +31,7 @@ use pg::{
 use table::write::Isolation;
 
 use super::{access::change_access, subscription::change_subscription};
+use crate::session::transaction::FirstSnapshot;
 use crate::session::{
     Session, TransactionAccess,
     functions::{
@@ -180,7 +181,7 @@ impl Session {
         let base = self.catalog.of(self.backend.database.id);
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
-                && !self.open_transaction(false)?.is_only_for_locks;
+                && self.open_transaction(false)?.first_snapshot != FirstSnapshot::AtFirstRead;
         let (settings, locks_late) = (self.view().timed_settings(), late_lock.is_some());
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction =

@@ -93,6 +93,7 @@ impl Session {
                 _ => error,
             };
             wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
+            catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
         let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
         let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };

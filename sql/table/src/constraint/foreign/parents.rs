@@ -175,40 +175,71 @@ impl ConstraintEnforcer<'_> {
     }
 
     /// Locks the parent rows of these queued foreign key checks ([`EventKind::Reference`]) in one batch, to save the
-    /// checks a request each. Handles only foreign keys that reference a primary key. Skips rows that other
-    /// transactions have locked.
+    /// checks a request each. Handles only foreign keys that reference a primary key. If a row is busy, it keeps
+    /// none of the locks, because holding them during the wait could cause a deadlock.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
-        if self.uses_txn_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
+        if self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
         }
         let (txn, mut keys) = (self.reader.main(), Vec::new());
         for event in events {
             if let EventKind::Reference { values, .. } = &event.kind
                 && let Some((child, key)) = self.foreign_key(event.table, event.constraint)
-                && let Some(parent) = self.state.catalog.by_id(key.parent)
-                && key.index == PRIMARY_INDEX
-                && parent.family.partitioned_by.is_none()
-                && !self.reader.is_unpublished(parent.storage_id)
-                && let Some(values) = parent_values(child, parent, key, values)?
             {
                 keys.extend(
-                    ParentLookup::new(parent, key)?
-                        .key_of(&values)?
-                        .filter(|key| self.is_known_missing(txn, key).is_none()),
+                    self.parent_row_key(child, key, values)?.filter(|key| self.is_known_missing(txn, key).is_none()),
                 );
             }
         }
-        txn.lock_rows(&keys, &self.key_share_lock(OnLocked::Skip)).await?;
+        let place = txn.lock_place();
+        if txn.lock_rows(&keys, &self.key_share_lock(OnLocked::Skip)).await?.iter().any(|row| row.skipped) {
+            txn.restore_locks(place).await;
+        }
         Ok(())
     }
 
+    /// Returns the key of the row that these values of a foreign key reference, if it needs a lock and no index or
+    /// partition has to be searched for it.
+    fn parent_row_key(&self, child: &Table, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlResult<Option<Bytes>> {
+        if let Some(parent) = self.state.catalog.by_id(key.parent)
+            && key.index == PRIMARY_INDEX
+            && parent.family.partitioned_by.is_none()
+            && !self.reader.is_unpublished(parent.storage_id)
+            && let Some(values) = parent_values(child, parent, key, values)?
+        {
+            return ParentLookup::new(parent, key)?.key_of(&values);
+        }
+        Ok(None)
+    }
+
+    /// Returns the table id and the key of each parent of a new row that an immediate foreign key will have to lock on
+    /// another node. It reports no error; the checks of the foreign keys do.
+    pub fn remote_parents(&self, child: &Table, row: &[Datum]) -> Vec<(u32, Bytes)> {
+        if self.state.replica || child.family.keys_disabled || self.state.plant.has(Planted::SkipParentLock) {
+            return Vec::new();
+        }
+        let txn = self.reader.main();
+        let parent = |key: &ForeignKeyDescriptor| {
+            let row_key = self.parent_row_key(child, key, &project_columns(row, &key.columns)).ok()??;
+            (txn.client().is_remote(&row_key) && self.is_known_missing(txn, &row_key).is_none())
+                .then_some((key.parent, row_key))
+        };
+        child.foreign_keys.iter().filter(|key| !key.is_deferrable()).filter_map(parent).collect()
+    }
+
     /// Returns whether the parent row `key` is missing, or `None` if only the store can tell. The answer is known
-    /// locally if this transaction has written the row, or if its share lock proves that the row exists.
+    /// locally if this transaction has written the row, or if its lock proves that the row exists.
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
-        let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
-        txn.own(key)
-            .map(|value| value.is_none())
-            .or_else(|| (!self.uses_txn_snapshot() && is_shared()).then_some(false))
+        if let Some(value) = txn.own(key) {
+            return Some(value.is_none());
+        }
+        let version = txn.locked_version(key, RowLockMode::KeyShare)?;
+        // A transaction that has spilled may have deleted the row under an exclusive lock.
+        let exists =
+            txn.locked_key_has_row(key)? && !(txn.has_spilled() && txn.holds_row(key, RowLockMode::NoKeyUpdate));
+        let is_visible =
+            !self.uses_txn_snapshot() || (version <= txn.first_snapshot() && std::ptr::eq(txn, self.reader.main()));
+        (exists && is_visible).then_some(false)
     }
 
     /// Like [`Self::lock_rows`], but skips the request for each key that `is_known_missing` can answer locally.

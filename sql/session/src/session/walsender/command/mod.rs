@@ -20,6 +20,7 @@ use super::{
     sender::WalSender,
     slots,
 };
+use crate::session::transaction::FirstSnapshot;
 use crate::{
     field::Field,
     session::{
@@ -107,7 +108,7 @@ async fn create_replication_slot(access: &mut TransactionAccess<'_>, slot: Creat
         SnapshotAction::Export => Datum::text(snapshots::export_past_snapshot(access.gateway, access.backend, ts)),
         SnapshotAction::Use => {
             let txn = access.gateway.client().begin_with_snapshot(ts).await?;
-            access.adopt_txn(&txn)?.is_only_for_locks = false;
+            access.adopt_txn(&txn)?.first_snapshot = FirstSnapshot::AtBegin;
             access.backend.set_slot_snapshot();
             Datum::Null
         }

@@ -1,0 +1,91 @@
+//! The client's side of lock leases (`service/lock_leases.rs`): renewing them before a commit, and expressing their
+//! end on the clock of each store that gets a prewrite.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::future::{join, join_all};
+use proto::{
+    StoreId, Timestamp,
+    version::Feature,
+    wire::{LockLeaseHandover, Mutation, RowLocksAction, RowLocksRequest, StoreTime},
+};
+use raftstore::Instant;
+
+use super::held_locks::LockToVerify;
+use crate::{Client, Error, row_locks::MAX_DRIFT_PERCENT};
+
+/// A commit with more unwritten row locks than this uses no leases, because it might have to check all of them twice.
+const MAX_LEASED_LOCKS: usize = 256;
+/// An older reading of a store's clock is refreshed, because the allowance for drift would exceed a third of a lease.
+const MAX_READING_AGE: Duration = Duration::from_secs(2);
+
+/// The last reading of each store's monotonic clock, and the time of its arrival on this node's clock.
+#[derive(Debug, Default)]
+pub(crate) struct StoreClocks(BTreeMap<StoreId, (StoreTime, Instant)>);
+
+impl StoreClocks {
+    pub(crate) fn record(&mut self, store: StoreId, reading: StoreTime, arrival: Instant) {
+        self.0.insert(store, (reading, arrival));
+    }
+
+    /// Returns a time that the store's clock has certainly reached when this node's clock shows `at`. Returns `None`
+    /// without a reading from before `at`.
+    pub(crate) fn lower_bound(&self, store: StoreId, at: Instant) -> Option<StoreTime> {
+        let (reading, arrival) = self.0.get(&store).filter(|(_, arrival)| *arrival <= at)?;
+        let elapsed_us = at.since(*arrival).as_micros() as u64 * (100 - MAX_DRIFT_PERCENT) / 100;
+        Some(StoreTime { micros: reading.micros.saturating_add(elapsed_us), ..*reading })
+    }
+}
+
+impl Client {
+    /// Returns whether all stores of the cluster honour lock leases.
+    pub(crate) fn has_lock_leases(&self) -> bool {
+        self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
+    }
+
+    /// Returns whether a commit can rely on leases of `locks`, instead of checking them after its prewrites.
+    pub(crate) fn can_lease(&self, locks: &[LockToVerify]) -> bool {
+        (1..=MAX_LEASED_LOCKS).contains(&locks.len())
+            && locks.iter().all(|lock| lock.is_leasable)
+            && self.has_lock_leases()
+    }
+
+    /// Returns the start of the oldest lease of `locks`, if each has one that is younger than `max_age`.
+    pub(crate) fn lease_start(&self, locks: &[LockToVerify], max_age: Duration) -> Option<Instant> {
+        let start = locks.iter().map(|lock| lock.lease_start.filter(|_| lock.is_leasable)).min()??;
+        (self.inner.clock.now().since(start) < max_age).then_some(start)
+    }
+
+    /// Returns those leaders of the sorted `mutations` whose clocks have no recent reading.
+    pub(crate) fn leaders_with_unknown_clock(&self, mutations: &[Mutation]) -> BTreeSet<StoreId> {
+        let (mut leaders, now) = (self.leaders_of(mutations).unwrap_or_default(), self.inner.clock.now());
+        let clocks = self.inner.store_reports.clocks.lock();
+        leaders.retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_READING_AGE));
+        leaders
+    }
+
+    /// Renews the leases of `locks`, and reads the clocks that the prewrites of `mutations` need. Returns the start of
+    /// the new leases. Fails with [`Error::Conflict`] if a lock was lost.
+    pub(crate) async fn renew_leases(
+        &self,
+        start_ts: Timestamp,
+        locks: &[LockToVerify],
+        mutations: &[Mutation],
+    ) -> Result<Instant, Error> {
+        let ping = RowLocksRequest { action: RowLocksAction::Keep as i32, ..RowLocksRequest::default() };
+        let (stores, start) = (self.leaders_with_unknown_clock(mutations), self.inner.clock.now());
+        let pings = join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_and_wait(store, ping.clone()))));
+        join(self.check_rows(start_ts, locks.to_vec(), self.deadline()), pings).await.0.map(|()| start)
+    }
+
+    /// Sends the result of [`crate::Service::lock_lease_handover`] to the region's new leader, and waits up to a second
+    /// for it. If the message is lost, that leader waits for a full grace period.
+    pub async fn hand_over_lock_leases(&self, leader: StoreId, handover: LockLeaseHandover) {
+        let request =
+            RowLocksRequest { action: RowLocksAction::Keep as i32, handover: Some(handover), ..Default::default() };
+        self.send_and_wait(leader, request).await;
+    }
+}

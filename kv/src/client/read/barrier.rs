@@ -1,0 +1,251 @@
+//! The read barrier: one round trip, after which a statement reads its node's own replicas at a current snapshot.
+//!
+//! ```text
+//!   first read of a region led elsewhere ──► one request to each store that leads a region of the statement's ranges
+//!                                        ◄── for each region: a read index, and the keys of the writes in flight
+//!   each read ── touches none of those keys? ──► own replica, once it has applied the read index ──► answer
+//!                      │ it does                      │ a lock, or the replica lags
+//!                      └──────────► leader ◄──────────┘
+//! ```
+//!
+//! The leader's half, and why it is correct, is in `service/read_barrier.rs`.
+//!
+//! A barrier costs about as much as a read, so it is sent only if at least two reads would go to other nodes. A region
+//! that the statement has not announced gets its barrier at its second read. A read waits only for the store that leads
+//! its own region. A barrier is never needed for an answer: whatever goes wrong, the read goes to the leader.
+//!
+//! Read indexes last for one statement, even if the snapshot lasts longer. Another session may bulk-load an index below
+//! that snapshot, and a later statement may use it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    channel::oneshot,
+    future::{BoxFuture, Shared},
+};
+use parking_lot::Mutex;
+use proto::{
+    Epoch, KeyRange, LogIndex, RegionId, StoreId, Timestamp,
+    version::Feature,
+    wire::{FollowerProgress, ReadBarrierRequest, RegionReadIndex, kv_request::Body, kv_response},
+};
+use raftstore::Target;
+
+use super::follower_read::ReadSource;
+use crate::{
+    Reply,
+    client::{
+        Client, Route, Txn,
+        backoff::timeout_after,
+        route::{AttemptOutcome, Deadline},
+        txn::State,
+    },
+    planted::Planted,
+    service::MAX_BARRIER_REGIONS,
+};
+
+/// A range with more regions than this is left out of a barrier, because a short statement reads few of them.
+const MAX_RANGE_REGIONS: usize = 16;
+/// The number of a region's reads that may go to the leader despite a barrier, before the next barrier is sent. The
+/// writes that were in flight have ended by then.
+const READS_BEFORE_RENEWAL: u32 = 4;
+/// Maximum number of regions that a barrier remembers. Those of the oldest snapshot are dropped first.
+const MAX_ENTRIES: usize = 1024;
+
+/// One store's answer, which all reads of its regions wait for. It is empty if the request has failed.
+type StoreAnswer = Shared<BoxFuture<'static, Arc<[RegionReadIndex]>>>;
+type EntryKey = (Timestamp, RegionId, Epoch);
+
+/// What a barrier knows of one region at one snapshot.
+#[derive(Default)]
+struct Entry {
+    answer: Option<StoreAnswer>,
+    /// How many more reads may go to the leader before a barrier is sent.
+    leader_reads_left: u32,
+}
+
+/// The read indexes that one statement has obtained. Clones share them.
+#[derive(Clone, Default)]
+pub struct ReadBarrier {
+    entries: Arc<Mutex<BTreeMap<EntryKey, Entry>>>,
+    ranges: Option<Arc<[KeyRange]>>,
+    catalog_version: Option<u64>,
+}
+
+fn entry_key(ts: Timestamp, route: &Route) -> EntryKey {
+    (ts, route.region.id, route.region.epoch)
+}
+
+/// Returns the region's read index, unless the answer has none or `is_read` accepts the key of a write in flight.
+fn usable_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn(&Bytes) -> bool) -> Option<LogIndex> {
+    let region = answer.iter().find(|region| region.region_id == route.region.id.0)?;
+    (!region.keys_in_flight.iter().any(is_read)).then_some(LogIndex(region.read_index))
+}
+
+/// Returns whether `request` may read `key`.
+fn reads_key(request: &Body, key: &Bytes) -> bool {
+    match request {
+        Body::Get(get) => get.keys.contains(key),
+        Body::ScanSpans(scan) => {
+            scan.spans.iter().any(|span| span.start_key <= *key && (span.end_key.is_empty() || *key < span.end_key))
+        }
+        _ => true,
+    }
+}
+
+impl Txn {
+    /// Announces that one statement will read `ranges` through this handle, one after another. A range that is read
+    /// repeatedly is listed twice. The reads by keys and by spans then share one round trip; see [`ReadBarrier`].
+    pub fn expect_reads(&mut self, ranges: &Arc<[KeyRange]>) {
+        if ranges.len() > 1 {
+            self.barrier.get_or_insert_default().ranges = Some(Arc::clone(ranges));
+        }
+    }
+
+    /// Lets a statement of a function use the read indexes of its caller, or else those in `shared`. Read indexes from
+    /// another version of the catalog are dropped, because they may be older than the bulk load of an index.
+    pub fn share_barrier(&mut self, shared: &mut Option<ReadBarrier>, catalog_version: u64) {
+        let catalog_version = Some(catalog_version);
+        let mut candidates = [self.barrier.take(), shared.take()].into_iter().flatten();
+        let barrier = candidates.find(|barrier| barrier.catalog_version == catalog_version).unwrap_or_default();
+        self.barrier = Some(ReadBarrier { ranges: None, catalog_version, ..barrier });
+        shared.clone_from(&self.barrier);
+    }
+
+    /// Returns the barrier if reads may use it. A follower may lack the transaction's spilled writes and bulk-loaded
+    /// keys, because both can be stored after the read index.
+    pub(in crate::client) fn usable_barrier(&self, state: &State) -> Option<&ReadBarrier> {
+        let has_loaded = state.has_loaded && !self.inner.client.has_planted_bug(Planted::FollowerAfterLoad);
+        let is_current = self.inner.read_source == ReadSource::Leader && self.substitute.is_none();
+        self.barrier.as_ref().filter(|_| is_current && state.spill_state.is_none() && !has_loaded)
+    }
+}
+
+impl ReadBarrier {
+    /// Returns the read index for the keys that `is_read` accepts, if the leader has already answered.
+    pub(super) fn known_index(
+        &self,
+        ts: Timestamp,
+        route: &Route,
+        is_read: impl Fn(&Bytes) -> bool,
+    ) -> Option<LogIndex> {
+        usable_index(self.entries.lock().get(&entry_key(ts, route))?.answer.as_ref()?.peek()?, route, is_read)
+    }
+
+    /// Reads this node's replica of a region that is led elsewhere. Returns `None` if the leader must answer.
+    pub(super) async fn read(
+        &self,
+        client: &Client,
+        ts: Timestamp,
+        route: &Route,
+        request: Body,
+        deadline: Deadline,
+    ) -> Option<Reply> {
+        let answer = self.answer_for(client, ts, route)?.await;
+        if let Some(index) = usable_index(&answer, route, |key| reads_key(&request, key))
+            && let Some(reply) = client.read_at_index(route, index, request, deadline).await
+        {
+            return Some(reply);
+        }
+        if let Some(entry) = self.entries.lock().get_mut(&entry_key(ts, route)) {
+            entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
+        }
+        None
+    }
+
+    /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
+    fn answer_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<StoreAnswer> {
+        let (key, mut entries) = (entry_key(ts, route), self.entries.lock());
+        let routes = match entries.get(&key) {
+            Some(entry) if entry.leader_reads_left > 0 => return entry.answer.clone(),
+            _ if !client.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips) => return None,
+            Some(_) => vec![route.clone()],
+            None => {
+                let mut routes = client.barrier_routes(self.ranges.as_deref().unwrap_or_default());
+                routes.retain(|route| entries.get(&entry_key(ts, route)).is_none_or(|entry| entry.answer.is_none()));
+                routes
+            }
+        };
+        while entries.len() >= MAX_ENTRIES {
+            entries.pop_first();
+        }
+        entries.insert(key, Entry::default());
+        let mut by_store = BTreeMap::<StoreId, (Vec<Route>, Vec<FollowerProgress>)>::new();
+        for route in routes.into_iter().filter(|route| route.known_leader) {
+            let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
+            if let Some(progress) = client.inner.rpc.follower_progress(&target) {
+                let (routes, followers) = by_store.entry(route.store).or_default();
+                routes.push(route);
+                followers.push(progress);
+            }
+        }
+        for (routes, followers) in by_store.into_values() {
+            let keys = Vec::from_iter(routes.iter().map(|route| entry_key(ts, route)));
+            let request = ReadBarrierRequest { read_ts: ts.0, followers };
+            let mut answer = client.clone().send_barrier(routes, request).boxed();
+            // The caller drives the request that it waits for, which saves a switch of threads.
+            if !keys.contains(&key) {
+                let (send, receive) = oneshot::channel();
+                client.inner.spawn.spawn(answer.map(|regions| drop(send.send(regions))).boxed());
+                answer = receive.map(Result::unwrap_or_default).boxed();
+            }
+            let answer = answer.shared();
+            let entry = || Entry { answer: Some(answer.clone()), leader_reads_left: READS_BEFORE_RENEWAL };
+            entries.extend(keys.into_iter().map(|key| (key, entry())));
+        }
+        entries.get(&key)?.answer.clone()
+    }
+}
+
+impl Client {
+    /// Returns the cached regions of `ranges` that this node follows; none unless at least two ranges have one.
+    fn barrier_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
+        let (regions, mut routes, mut remote_ranges) = (self.inner.regions.read(), Vec::new(), 0);
+        for range in ranges.iter().take(MAX_BARRIER_REGIONS) {
+            let found = Vec::from_iter(regions.routes_in(range).take(MAX_RANGE_REGIONS + 1));
+            let is_followed = |route: &Route| self.local_follower(route).is_some();
+            remote_ranges += usize::from(found.iter().any(is_followed));
+            if found.len() <= MAX_RANGE_REGIONS {
+                routes.extend(found.into_iter().filter(is_followed));
+            }
+        }
+        routes.sort_unstable_by_key(|route| route.region.id);
+        routes.dedup_by_key(|route| route.region.id);
+        routes.truncate(if remote_ranges > 1 { MAX_BARRIER_REGIONS } else { 0 });
+        routes
+    }
+
+    /// Sends a barrier once, to the store that all of `routes` name.
+    async fn send_barrier(self, routes: Vec<Route>, request: ReadBarrierRequest) -> Arc<[RegionReadIndex]> {
+        match self.send_once(&routes[0], Body::ReadBarrier(request), timeout_after(0), self.deadline()).await {
+            AttemptOutcome::Answer(reply) => {
+                if let Some(kv_response::Body::ReadBarrier(response)) = reply.response.body {
+                    return response.regions.into();
+                }
+            }
+            // Spare the reads of the other regions a second timeout.
+            AttemptOutcome::Lost(_) => {
+                routes[1..].iter().for_each(|route| self.inner.regions.write().on_silence(route))
+            }
+            AttemptOutcome::Again { .. } | AttemptOutcome::Failed(_) => {}
+        }
+        Arc::default()
+    }
+
+    /// Reads this node's replica once it has applied `index`. Returns `None` after any error.
+    async fn read_at_index(&self, route: &Route, index: LogIndex, body: Body, deadline: Deadline) -> Option<Reply> {
+        let patience = self.remaining(deadline).min(timeout_after(0));
+        let mut request = self.request(route, body, patience, ReadSource::Nearest);
+        request.header.as_mut()?.read_index = index.0;
+        self.trips.iter().for_each(|trips| trips.add(route.region.id));
+        let reply = self.inner.rpc.call(self.local_follower(route)?, request).await.ok()?;
+        let is_complete = match reply.response.body.as_ref()? {
+            kv_response::Body::Get(response) => response.error.is_none(),
+            kv_response::Body::ScanSpans(response) => response.error.is_none(),
+            _ => false,
+        };
+        is_complete.then_some(reply)
+    }
+}

@@ -1,0 +1,233 @@
+//! Sequences, whose values the leader of their key hands out from memory. Pure logic, without I/O.
+//!
+//! ```text
+//!   ── handed out ──┤ current ├── reserve ──┤ stored ├── unused ──►
+//! ```
+//!
+//! Like PostgreSQL's WAL, the stored state runs ahead of the values that were handed out. The values in between are the
+//! *reserve*. A draw from it needs only the leader's lease, and one place orders the draws of all nodes. The leader
+//! refills the reserve in the background when half of it is used.
+//!
+//! No value is handed out twice, because:
+//!
+//! - A reserve belongs to the store that has committed it, and lasts only while that commit is the key's newest
+//!   version. So an ordinary transaction may write the key at any time, as `setval` does.
+//! - A store writes the key only if the version that it knows is still the newest.
+//!
+//! A reserve that is lost leaves a gap. So the leader *flushes* it, which stores the exact state, before each planned
+//! change of leader.
+
+use bytes::Bytes;
+use proto::{
+    Timestamp,
+    wire::{DrawId, SequenceDefinition, SequenceRequest, SequenceState},
+};
+
+/// The size of a full reserve of a sequence that is seldom used: PostgreSQL's `SEQ_LOG_VALS`.
+const MIN_RESERVE: u64 = 32;
+/// The largest reserve, and so the largest gap that a crash leaves.
+const MAX_RESERVE: u64 = 16_384;
+/// A reserve grows to at most one in this many of the values that are left, so that crashes exhaust no short sequence.
+const MAX_RESERVE_SHARE: u64 = 64;
+
+/// The state of a sequence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Value {
+    /// The last value returned, or the next value to return if `called` is false.
+    pub last: i64,
+    /// Whether `nextval` has already returned `last` (PostgreSQL's `is_called`).
+    pub called: bool,
+}
+
+impl Value {
+    /// Returns the stored form: `called u8 ‖ last i64`.
+    pub fn encode(self) -> Bytes {
+        [&[u8::from(self.called)][..], &self.last.to_be_bytes()].concat().into()
+    }
+
+    /// Reads the stored form; `None` if it is malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Value> {
+        let (called, last) = bytes.split_first()?;
+        Some(Value { last: i64::from_be_bytes(last.try_into().ok()?), called: *called != 0 })
+    }
+
+    /// Returns the next `count` values: at least one, and fewer if the limit comes first. Returns `None` if a sequence
+    /// that does not cycle has reached its limit.
+    pub fn next_block(self, definition: &SequenceDefinition, count: u64) -> Option<Block> {
+        let SequenceDefinition { increment, min, max, cycle, .. } = *definition;
+        let (start, limit) = if increment > 0 { (min, max) } else { (max, min) };
+        let next = self.last.checked_add(increment).filter(|next| (min..=max).contains(next));
+        let first = i128::from(if self.called { next.or(cycle.then_some(start))? } else { self.last });
+        let room = (i128::from(limit) - first).checked_div(increment.into())? + 1;
+        let count = room.min(count.into()).max(1);
+        // The block lies within the limits, so the casts cannot overflow.
+        Some(Block { last: (first + i128::from(increment) * (count - 1)) as i64, increment, count: count as u64 })
+    }
+}
+
+/// A run of consecutive values of a sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Block {
+    /// The last value.
+    pub last: i64,
+    /// The step between the values.
+    pub increment: i64,
+    /// The number of values; at least 1.
+    pub count: u64,
+}
+
+impl Block {
+    /// Iterates over the values, in order.
+    pub fn values(self) -> impl Iterator<Item = i64> {
+        (0..self.count).rev().map(move |rest| self.state_without(rest).last)
+    }
+
+    /// Returns the sequence's state after the block.
+    pub fn end(self) -> Value {
+        self.state_without(0)
+    }
+
+    /// Returns the sequence's state after all but the last `unused` values, which must be fewer than the block has.
+    pub fn state_without(self, unused: u64) -> Value {
+        Value { last: self.last.wrapping_sub(self.increment.wrapping_mul(unused.cast_signed())), called: true }
+    }
+}
+
+/// A write of a sequence's key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SequenceWrite {
+    /// The version that must still be the newest; zero if the key must have none.
+    pub(crate) version: Timestamp,
+    pub(crate) value: Value,
+    /// The number of values that the commit adds to the reserve.
+    added_values: u64,
+}
+
+/// What a leader knows of one sequence. Requests may be served during a write, but writes must not overlap with each
+/// other or with [`Allocator::load`].
+#[derive(Debug, Default)]
+pub(crate) struct Allocator {
+    /// The definition by which the reserve is counted.
+    definition: SequenceDefinition,
+    /// The commit timestamp of `stored`; zero if the key was never written.
+    version: Timestamp,
+    stored: Value,
+    current: Value,
+    /// The number of values after `current` that may be handed out.
+    reserve: u64,
+    /// The number of values that were requested recently.
+    demand: u64,
+    draw_count: u64,
+    /// The draw whose end can still be given back.
+    last_draw: Option<(DrawId, Block)>,
+}
+
+impl Allocator {
+    /// Returns whether the allocator's state rests on the stored version `version`.
+    pub(crate) fn has_version(&self, version: Timestamp) -> bool {
+        self.version == version && version != Timestamp::ZERO
+    }
+
+    /// Starts over from a version that this allocator has not written.
+    pub(crate) fn load(&mut self, version: Timestamp, stored: Value) {
+        *self = Allocator { version, stored, current: stored, demand: self.demand, ..Allocator::default() };
+    }
+
+    /// Counts values that a request asks for. The reserve grows with this count.
+    pub(crate) fn add_demand(&mut self, count: u64) {
+        self.demand = self.demand.saturating_add(count).min(MAX_RESERVE / 2);
+    }
+
+    /// Halves the count of requested values, as time passes.
+    pub(crate) fn decay_demand(&mut self) {
+        self.demand /= 2;
+    }
+
+    /// Answers a request from memory. Returns `None` if the reserve is too small, or has another definition.
+    pub(crate) fn serve(&mut self, request: &SequenceRequest) -> Option<SequenceState> {
+        let (definition, mut count, mut draw) = (request.definition.unwrap_or_default(), 0, None);
+        if let Some(id) = request.give_back {
+            if let Some((_, block)) = self.last_draw.take_if(|(last, block)| *last == id && request.count < block.count)
+            {
+                (self.current, self.reserve) = (block.state_without(request.count), self.reserve + request.count);
+            }
+        } else if request.count > 0
+            && let Some(block) = self.current.next_block(&definition, request.count)
+        {
+            self.reserve = self.reserve.checked_sub(block.count).filter(|_| definition == self.definition)?;
+            self.draw_count += 1;
+            let id = DrawId { version: self.version.0, number: self.draw_count };
+            (self.current, self.last_draw) = (block.end(), Some((id, block)));
+            (count, draw) = (block.count, Some(id));
+        }
+        Some(SequenceState { last_value: self.current.last, is_called: self.current.called, count, draw })
+    }
+
+    /// Returns the size of a full reserve. A reserve ends at the limit, also if the sequence cycles.
+    fn full_reserve(&self) -> u64 {
+        let left = self.current.next_block(&self.definition, u64::MAX).map_or(0, |block| block.count);
+        (2 * self.demand).min(left / MAX_RESERVE_SHARE).max(MIN_RESERVE).min(left)
+    }
+
+    /// Returns whether more than half of the reserve is used.
+    pub(crate) fn needs_refill(&self) -> bool {
+        self.reserve < self.full_reserve().div_ceil(2)
+    }
+
+    /// Counts values by `definition` from now on. A reserve by another definition is given up, without a gap.
+    pub(crate) fn define(&mut self, definition: SequenceDefinition) {
+        if definition != self.definition {
+            (self.definition, self.reserve, self.last_draw) = (definition, 0, None);
+        }
+    }
+
+    /// Returns the write that provides for a draw of `count` values, and with `keeps_reserve` for a full reserve after
+    /// it. Returns `None` if no write is needed.
+    pub(crate) fn refill(&self, count: u64, keeps_reserve: bool) -> Option<SequenceWrite> {
+        let size = count.saturating_add(if keeps_reserve { self.full_reserve() } else { 0 });
+        let block = self.current.next_block(&self.definition, size)?;
+        let added_values = block.count.min(size).saturating_sub(self.reserve);
+        (added_values > 0).then(|| SequenceWrite { version: self.version, value: block.end(), added_values })
+    }
+
+    /// Gives the reserve up, and returns the write that stores the exact state, unless that is stored.
+    pub(crate) fn flush(&mut self) -> Option<SequenceWrite> {
+        self.reserve = 0;
+        let write = SequenceWrite { version: self.version, value: self.current, added_values: 0 };
+        (self.current != self.stored).then_some(write)
+    }
+
+    /// Records that `write` has committed.
+    pub(crate) fn on_commit(&mut self, write: SequenceWrite, commit_ts: Timestamp) {
+        (self.version, self.stored) = (commit_ts, write.value);
+        self.reserve = self.reserve.saturating_add(write.added_values);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SERIAL: SequenceDefinition = SequenceDefinition { first: 1, increment: 1, min: 1, max: 32_767, cycle: false };
+
+    fn draw(allocator: &mut Allocator, count: u64) -> Option<i64> {
+        let request = SequenceRequest { definition: Some(SERIAL), count, ..SequenceRequest::default() };
+        allocator.serve(&request).map(|state| state.last_value)
+    }
+
+    #[test]
+    fn draws_go_on_during_a_refill_but_never_pass_the_stored_state() {
+        let mut allocator = Allocator::default();
+        allocator.load(Timestamp(1), Value { last: 1, called: false });
+        allocator.define(SERIAL);
+        allocator.on_commit(allocator.refill(0, true).unwrap(), Timestamp(2));
+        assert_eq!((draw(&mut allocator, 16), allocator.needs_refill()), (Some(16), false));
+        assert_eq!((draw(&mut allocator, 1), allocator.needs_refill()), (Some(17), true));
+        let refill = allocator.refill(0, true).unwrap();
+        assert_eq!([15, 1].map(|count| draw(&mut allocator, count)), [Some(32), None]);
+        allocator.on_commit(refill, Timestamp(3));
+        assert_eq!([17, 1].map(|count| draw(&mut allocator, count)), [Some(refill.value.last), None]);
+        allocator.add_demand(u64::MAX);
+        assert_eq!(allocator.full_reserve(), 511, "a crash loses a small part of a short sequence");
+    }
+}

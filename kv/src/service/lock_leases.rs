@@ -1,0 +1,156 @@
+//! Lock leases: a store's promise that nobody else gets a row lock for a short time, even if the lock is lost.
+//!
+//! A row that a transaction has locked but not written, such as the parent of a foreign key, must stay locked until the
+//! commit timestamp is chosen. Without a lease that takes a two-phase commit, with a check between its phases.
+//!
+//! ```text
+//!   client       sends a lock request or a check ├──────────── LOCK_LEASE ────────────┤
+//!   prewrite                                        chooses its timestamp in this time, or falls back to two phases
+//!   new leader                       takes over ├───── grace period: no row lock, no prewrite ─────┤
+//! ```
+//!
+//! So the next owner of the row takes a later timestamp than the commit, and sees it. A leader that knows when the
+//! leases of its predecessors end needs no full grace period: after a split, or when the old leader tells it in a
+//! transfer. Leases rely on the rate of monotonic clocks, as leader leases do, and on no wall clock.
+
+use std::{collections::VecDeque, pin::pin, time::Duration};
+
+use futures::future::select;
+use parking_lot::Mutex;
+use proto::{
+    KeyRange, Region, RegionId, Term,
+    wire::{LockLeaseHandover, RegionError, StoreTime},
+};
+use raftstore::{Instant, RegionSnapshot};
+use tokio::sync::Notify;
+
+use super::{Inner, RequestContext, Service};
+use crate::{
+    planted::Planted,
+    row_locks::{GRACE_PERIOD, LockScope},
+};
+
+/// Maximum number of handovers that a store remembers. A forgotten one costs its region a full grace period.
+const MAX_HANDOVERS: usize = 1024;
+
+/// The time at which all leases end that other stores have granted on `range` before the leadership `scope`.
+struct Handover {
+    scope: LockScope,
+    range: KeyRange,
+    leases_end: Instant,
+}
+
+/// The recent handovers of regions to this store.
+#[derive(Default)]
+pub(super) struct Handovers {
+    recent: Mutex<VecDeque<Handover>>,
+    arrival: Notify,
+}
+
+impl Handovers {
+    fn record(&self, handover: Handover) {
+        let mut recent = self.recent.lock();
+        recent.truncate(MAX_HANDOVERS - 1);
+        recent.push_front(handover);
+        self.arrival.notify_waiters();
+    }
+
+    fn leases_end(&self, region: &Region, term: Term) -> Option<Instant> {
+        let scope = LockScope { region: region.id, term };
+        let is_match = |handover: &&Handover| handover.scope == scope && handover.range.covers(&region.range);
+        self.recent.lock().iter().find(is_match).map(|handover| handover.leases_end)
+    }
+}
+
+impl Service {
+    /// Returns when the lock leases end that other stores have granted in `region`, which this store leads in `term`.
+    pub fn grace_period_end(&self, region: &Region, term: Term) -> Instant {
+        self.inner.grace_period_end(region, term, |_| true)
+    }
+
+    /// Records that `child` was split off `parent`, so that row locks and leases from before the split still count.
+    /// This store must have led `parent` in `term` throughout the split.
+    pub fn region_split(&self, parent: &Region, term: Term, child: &Region) {
+        let scope = LockScope { region: child.id, term: Term(raftstore::keys::INITIAL.term.0 + 1) };
+        let (locks, leases_end) = (&self.inner.row_locks, self.grace_period_end(parent, term));
+        locks.split(LockScope { region: parent.id, term }, scope);
+        locks.handovers.record(Handover { scope, range: child.range.clone(), leases_end });
+    }
+
+    /// Returns the message that shortens the next leader's grace period. This store must have led `region` in `term`,
+    /// and must lead it no longer. `grace_period_end` is its own, taken before the transfer.
+    pub fn lock_lease_handover(&self, region: &Region, term: Term, grace_period_end: Instant) -> LockLeaseHandover {
+        let leases_end = self.inner.row_locks.leases_end(&region.range).max(grace_period_end);
+        LockLeaseHandover {
+            region_id: region.id.0,
+            term: term.0 + 1,
+            range: Some((&region.range).into()),
+            remaining_us: leases_end.since(self.inner.clock.now()).as_micros() as u64,
+        }
+    }
+}
+
+impl Inner {
+    /// Returns the end of the region's grace period, which may be in the past. That of a merge counts only if
+    /// `is_affected` accepts the keys that the merge has added.
+    fn grace_period_end(&self, region: &Region, term: Term, is_affected: impl Fn(&KeyRange) -> bool) -> Instant {
+        let (tenure, now) = (self.store.tenure(region.id), self.clock.now());
+        let of_election = tenure.elected_at.map(|at| at + GRACE_PERIOD).filter(|end| *end > now);
+        let of_election =
+            of_election.map(|end| end.min(self.row_locks.handovers.leases_end(region, term).unwrap_or(end)));
+        let of_merge = tenure.last_merge.filter(|(at, keys)| *at + GRACE_PERIOD > now && is_affected(keys));
+        of_election.max(of_merge.map(|(at, _)| at + GRACE_PERIOD)).unwrap_or_default()
+    }
+
+    /// Returns this store's monotonic time, or `None` while its process has no id.
+    pub(super) fn store_time(&self) -> Option<StoreTime> {
+        let process_id = self.concurrency.newest_reads().read_counter()?.life;
+        Some(StoreTime { process_id, micros: self.clock.now().0.as_micros() as u64 })
+    }
+}
+
+impl RequestContext<'_> {
+    /// Waits until no lease of an earlier leader can cover one of `keys`.
+    pub(super) async fn wait_for_grace_period(
+        &self,
+        snapshot: &RegionSnapshot,
+        keys: &[bytes::Bytes],
+    ) -> Result<(), RegionError> {
+        let inner = self.inner;
+        let is_affected = |range: &KeyRange| keys.iter().any(|key| range.contains(key));
+        loop {
+            let handover = pin!(inner.row_locks.handovers.arrival.notified());
+            let rest = inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
+            if rest.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {
+                return Ok(());
+            }
+            // A timer may round a very short pause down to none.
+            let timer = inner.clock.sleep(rest.max(Duration::from_millis(1)));
+            self.before_deadline("waiting for the lock leases of the previous leader", select(handover, timer)).await?;
+        }
+    }
+
+    /// Returns whether some keys of the region are in their grace period.
+    pub(super) fn is_in_grace_period(&self, snapshot: &RegionSnapshot) -> bool {
+        self.inner.grace_period_end(&snapshot.region, snapshot.term, |_| true) > self.inner.clock.now()
+    }
+
+    /// Returns whether a prewrite's lock leases are certainly still valid.
+    pub(super) fn is_before_lease_end(&self, lease_end: Option<StoreTime>) -> bool {
+        let is_before =
+            |(now, end): (StoreTime, StoreTime)| now.process_id == end.process_id && now.micros < end.micros;
+        self.inner.store_time().zip(lease_end).is_some_and(is_before)
+            || self.inner.planted_bug.has(Planted::CommitPastLockLease)
+    }
+
+    pub(super) fn accept_handover(
+        &self,
+        LockLeaseHandover { region_id, term, range, remaining_us }: LockLeaseHandover,
+    ) {
+        self.inner.row_locks.handovers.record(Handover {
+            scope: LockScope { region: RegionId(region_id), term: Term(term) },
+            range: range.unwrap_or_default().into(),
+            leases_end: self.inner.clock.now() + Duration::from_micros(remaining_us).min(GRACE_PERIOD),
+        });
+    }
+}

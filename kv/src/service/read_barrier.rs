@@ -1,0 +1,142 @@
+//! The stores' half of the read barrier (`client/read/barrier.rs`): Raft's ReadIndex for many regions and one snapshot.
+//!
+//! ```text
+//!   leader    raise max_ts ─► list the keys in flight ─► still the leader? ─► read index := applied index
+//!   follower  wait until the read index is applied ─► read any key that was not listed
+//! ```
+//!
+//! These are the steps of a leader's read, in the same order. A write that is visible at the snapshot is either still
+//! in flight, and listed, or has left a version or a lock at the read index. So the leader never waits for a write.
+//!
+//! A hibernating leader has no lease, and waking it would cost a round trip. But with three voters, the leader and the
+//! caller are a quorum. If both were in the leader's term after PD issued the snapshot, any later leader is elected
+//! after that, and commits above the snapshot. Any other region without a lease is left out of the answer.
+//!
+//! A follower normally learns the commit index late (`raftstore::store::deferred_append`). So the leader sends it at
+//! once to a caller that is behind, and it arrives together with the answer.
+
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use proto::{
+    LogIndex, PD_REGION, PeerRole, Region, RegionId, StoreId, Timestamp,
+    wire::{
+        FollowerProgress, ReadBarrierRequest, ReadBarrierResponse, RegionError, RegionReadIndex, kv_response::Body,
+    },
+};
+use raftstore::{RegionSnapshot, Role, Target};
+
+use super::{Inner, RequestContext, Service, read::reply};
+use crate::{Reply, planted::Planted};
+
+/// Maximum number of regions in a barrier, which keeps it a short request.
+pub(crate) const MAX_BARRIER_REGIONS: usize = 64;
+/// A region whose keys in flight have more bytes than this gets no read index: a few hundred keys.
+const MAX_IN_FLIGHT_BYTES: usize = 8 << 10;
+/// How long a read waits for its replica to apply the read index: enough for a few log syncs.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(25);
+/// How long a replica is not waited for after such a timeout.
+const LAG_PAUSE: Duration = Duration::from_millis(500);
+
+impl Service {
+    /// Describes this store's replica for a read barrier. Call it after the snapshot's timestamp was issued. Returns
+    /// `None` unless the replica is a readable follower that keeps up with its leader.
+    pub fn follower_progress(&self, target: &Target) -> Option<FollowerProgress> {
+        let (view, applied) = self.inner.store.applied(target)?;
+        (view.role == Role::Follower && !self.inner.is_lagging(target.region)).then(|| FollowerProgress {
+            region_id: target.region.0,
+            epoch: Some(target.epoch.into()),
+            term: view.term.0,
+            applied_index: applied.0,
+            reads: 0,
+        })
+    }
+}
+
+impl Inner {
+    fn is_lagging(&self, region: RegionId) -> bool {
+        self.follower_reads.lagging_until.lock().get(&region).is_some_and(|until| self.clock.now() < *until)
+    }
+
+    /// Returns the read index of one region for the follower on `caller`. `max_ts` must have been raised to `ts`.
+    fn read_index(&self, ts: Timestamp, caller: StoreId, follower: &FollowerProgress) -> Option<RegionReadIndex> {
+        let target = Target { region: RegionId(follower.region_id), epoch: follower.epoch?.into(), term: None };
+        let (view, _) = self.store.applied(&target).filter(|_| target.region != PD_REGION)?;
+        let mut keys_in_flight = self.concurrency.keys_in_flight(&view.region.range, ts, MAX_IN_FLIGHT_BYTES)?;
+        if self.planted_bug.has(Planted::BarrierOmitsKeysInFlight) {
+            keys_in_flight.clear();
+        }
+        let has_lease = self.store.leased(&target).is_some();
+        let (view, applied) = self.store.applied(&target)?;
+        let is_confirmed = view.asleep
+            && view.serves
+            && view.term.0 == follower.term
+            && is_quorum(&view.region, [view.peer.store, caller]);
+        let index = RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight };
+        (has_lease || is_confirmed).then_some(index)
+    }
+}
+
+/// Returns whether `stores` have a majority of the region's voters, outside of a change of its members.
+fn is_quorum(region: &Region, stores: [StoreId; 2]) -> bool {
+    let voters = || region.peers.iter().filter(|peer| peer.role != PeerRole::Learner);
+    voters().all(|peer| peer.role == PeerRole::Voter)
+        && voters().filter(|peer| stores.contains(&peer.store)).count() > voters().count() / 2
+}
+
+impl RequestContext<'_> {
+    pub(super) async fn read_barrier(
+        &self,
+        caller: StoreId,
+        request: ReadBarrierRequest,
+    ) -> Result<Reply, RegionError> {
+        let (ts, mut regions, mut behind) = (Timestamp(request.read_ts), Vec::new(), Vec::new());
+        if self.prepare_read(ts, |_, _| None).await?.is_ok() {
+            for follower in request.followers.iter().take(MAX_BARRIER_REGIONS) {
+                let Some(region) = self.inner.read_index(ts, caller, follower) else { continue };
+                behind.extend((follower.applied_index < region.read_index).then_some(RegionId(region.region_id)));
+                regions.push(region);
+            }
+        }
+        if !behind.is_empty() {
+            self.inner.store.send_commit_index(caller, behind);
+        }
+        Ok(reply(Body::ReadBarrier(ReadBarrierResponse { regions })))
+    }
+
+    /// Returns a snapshot of this store's replica once it has applied `index`, or `None` if that takes too long.
+    pub(super) async fn snapshot_at_index(&self, index: LogIndex) -> Option<RegionSnapshot> {
+        let (inner, region) = (self.inner, self.target.region);
+        let index = if inner.planted_bug.has(Planted::ReadBelowReadIndex) { LogIndex(0) } else { index };
+        if inner.store.applied(&self.target)?.1 < index
+            && !inner.is_lagging(region)
+            && let Either::Right(_) =
+                select(inner.store.wait_applied(region, index), inner.clock.sleep(APPLY_TIMEOUT)).await
+        {
+            let (now, mut lagging) = (inner.clock.now(), inner.follower_reads.lagging_until.lock());
+            lagging.retain(|_, until| now < *until);
+            lagging.insert(region, now + LAG_PAUSE);
+        }
+        inner.store.applied_snapshot(&self.target, index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{Epoch, KeyRange, Peer, PeerId};
+
+    use super::*;
+
+    #[test]
+    fn a_leader_and_its_caller_are_a_quorum_only_as_two_of_at_most_three_voters() {
+        use PeerRole::{Learner, Voter};
+        let confirms = |roles: &[PeerRole], caller| {
+            let peers = (1..).zip(roles).map(|(id, &role)| Peer { id: PeerId(id), store: StoreId(id), role }).collect();
+            let region = Region { id: RegionId(2), range: KeyRange::default(), epoch: Epoch::default(), peers };
+            is_quorum(&region, [StoreId(1), StoreId(caller)])
+        };
+        let with_learner = [Voter, Voter, Voter, Learner];
+        assert_eq!([1, 2, 4, 5].map(|caller| confirms(&with_learner, caller)), [false, true, false, false]);
+        assert!(!confirms(&[Voter; 4], 2));
+    }
+}

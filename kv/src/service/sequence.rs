@@ -1,0 +1,338 @@
+//! Serves the sequences whose keys this store leads, and does the writes of their allocators ([`crate::sequence`]).
+//!
+//! ```text
+//!   request ─► snapshot ─► same version, enough reserve? ─► reply, and a refill in the background if one is due
+//!                            └─ no: write lock ─► snapshot ─► load ─► 1PC ─► reply
+//! ```
+//!
+//! Writes run in tasks of their own. If a cancelled request dropped one, the allocator would not learn of its commit,
+//! and would leave a gap.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, channel::oneshot, stream};
+use parking_lot::Mutex;
+use proto::{
+    KeyRange, Timestamp,
+    wire::{
+        FlushSequencesRequest, FlushSequencesResponse, KeyError, Mutation, MutationKind, PrewriteRequest, RegionError,
+        SequenceRequest, SequenceResponse, SequenceState, key_error, kv_response::Body,
+    },
+};
+use raftstore::{Instant, Target};
+
+use super::{BUSY_BACKOFF_MS, Caller, DEFAULT_DEADLINE, Inner, RequestContext, Service, check_keys, read::reply};
+use crate::{
+    Reply,
+    critical_path::{self, PathMark},
+    mvcc::MvccError,
+    planted::Planted,
+    sequence::{Allocator, SequenceWrite, Value},
+};
+
+/// The number of sequences that a store keeps in memory. Those beyond it are flushed at the next tick.
+const MAX_SEQUENCES: usize = 20_000;
+/// The interval of a store's care for its sequences. It is shorter than the time after which a region hibernates.
+const TICK: Duration = Duration::from_secs(1);
+/// How long after its last draw a sequence keeps its reserve, and its region the lease. PostgreSQL's checkpoints end
+/// its reserves at the same interval.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a flush may delay a change of leader. The sequences that it does not reach get a gap.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of sequences that are flushed at once. Their writes share requests to PD and log entries.
+const CONCURRENT_FLUSHES: usize = 256;
+
+/// The sequences that a store has in memory.
+#[derive(Default)]
+pub(super) struct SequenceTable {
+    entries: BTreeMap<Bytes, Entry>,
+    /// The ranges of the live [`SequenceFlushGuard`]s.
+    flushed_ranges: Vec<KeyRange>,
+    is_ticking: bool,
+}
+
+#[derive(Clone)]
+struct Entry {
+    sequence: Arc<Sequence>,
+    /// The region of the last request.
+    target: Target,
+    expires_at: Instant,
+}
+
+#[derive(Default)]
+struct Sequence {
+    key: Bytes,
+    allocator: Mutex<Allocator>,
+    /// Held while the allocator is loaded or its key is written.
+    write_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Keeps the sequences of a range from getting a new reserve. Each draw commits until the guard is dropped.
+pub struct SequenceFlushGuard {
+    inner: Arc<Inner>,
+    range: KeyRange,
+}
+
+impl Drop for SequenceFlushGuard {
+    fn drop(&mut self) {
+        let ranges = &mut self.inner.caches.sequences.lock().flushed_ranges;
+        if let Some(at) = ranges.iter().position(|range| *range == self.range) {
+            ranges.swap_remove(at);
+        }
+    }
+}
+
+/// Why a sequence could not be read or written.
+#[derive(Debug)]
+enum SequenceError {
+    Region(RegionError),
+    Key(KeyError),
+}
+
+impl From<RegionError> for SequenceError {
+    fn from(error: RegionError) -> Self {
+        SequenceError::Region(error)
+    }
+}
+
+impl From<MvccError> for SequenceError {
+    fn from(error: MvccError) -> Self {
+        SequenceError::Key(error.into())
+    }
+}
+
+impl Service {
+    /// Stores the exact state of the sequences in `range`, so that another leader continues them without a gap.
+    pub async fn flush_sequences(&self, range: &KeyRange) -> SequenceFlushGuard {
+        self.inner.caches.sequences.lock().flushed_ranges.push(range.clone());
+        let guard = SequenceFlushGuard { inner: self.inner.clone(), range: range.clone() };
+        self.inner.flush_range(range).boxed().await;
+        guard
+    }
+}
+
+impl Inner {
+    /// Returns the context for work that no request owns.
+    fn task_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
+        let caller = Caller::default();
+        RequestContext { inner: self, target, deadline, any_replica: false, read_index: None, caller }
+    }
+
+    /// Returns `target` with its region's present epoch.
+    fn with_current_epoch(&self, target: Target) -> Target {
+        self.store.replica_view(target.region).map_or(target, |view| Target { epoch: view.region.epoch, ..target })
+    }
+
+    /// Returns the sequence at `key`, and notes its use.
+    fn sequence_at(self: &Arc<Self>, key: &Bytes, target: Target, is_draw: bool) -> Arc<Sequence> {
+        let expires_at = self.clock.now() + if is_draw { IDLE_TIMEOUT } else { Duration::ZERO };
+        let mut table = self.caches.sequences.lock();
+        if let Some(entry) = table.entries.get_mut(key) {
+            (entry.target, entry.expires_at) = (target, entry.expires_at.max(expires_at));
+            return entry.sequence.clone();
+        }
+        let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
+        table.entries.insert(sequence.key.clone(), Entry { sequence: sequence.clone(), target, expires_at });
+        if !std::mem::replace(&mut table.is_ticking, true) {
+            self.spawn.spawn(self.clone().tick_sequences().boxed());
+        }
+        sequence
+    }
+
+    /// Keeps the regions of sequences awake, and evicts idle sequences, until the store has none in memory.
+    async fn tick_sequences(self: Arc<Self>) {
+        loop {
+            self.clock.sleep(TICK).await;
+            let (now, mut targets, mut victims) = (self.clock.now(), BTreeMap::new(), Vec::new());
+            for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
+                entry.sequence.allocator.lock().decay_demand();
+                match entry.expires_at > now && position < MAX_SEQUENCES {
+                    true => _ = targets.insert(entry.target.region, entry.target),
+                    false => victims.push(entry.clone()),
+                }
+            }
+            targets.into_values().for_each(|target| self.store.keep_awake(&self.with_current_epoch(target)));
+            self.flush_entries(victims.clone()).await;
+            let mut table = self.caches.sequences.lock();
+            for Entry { sequence, expires_at, .. } in victims {
+                // A draw during the flush may have made a new reserve.
+                if table.entries.get(&sequence.key).is_some_and(|entry| entry.expires_at == expires_at) {
+                    table.entries.remove(&sequence.key);
+                }
+            }
+            if table.entries.is_empty() {
+                table.is_ticking = false;
+                return;
+            }
+        }
+    }
+
+    async fn flush_range(&self, range: &KeyRange) {
+        let is_inside = |entry: &&Entry| range.contains(&entry.sequence.key);
+        let entries = Vec::from_iter(self.caches.sequences.lock().entries.values().filter(is_inside).cloned());
+        self.flush_entries(entries).await;
+    }
+
+    async fn flush_entries(&self, entries: Vec<Entry>) {
+        let deadline = self.clock.now() + FLUSH_TIMEOUT;
+        let flush = |entry: Entry| async move {
+            let context = self.task_context(self.with_current_epoch(entry.target), deadline);
+            if let Err(error) = context.flush_sequence(&entry.sequence).await {
+                tracing::debug!(?error, "a sequence was not flushed");
+            }
+        };
+        stream::iter(entries).for_each_concurrent(CONCURRENT_FLUSHES, flush).await;
+    }
+
+    fn may_keep_reserve(&self, sequence: &Sequence) -> bool {
+        !self.caches.sequences.lock().flushed_ranges.iter().any(|range| range.contains(&sequence.key))
+    }
+
+    /// Starts a refill if one is due and no write is under way.
+    fn refill_ahead(self: &Arc<Self>, sequence: Arc<Sequence>, target: Target) {
+        if !sequence.allocator.lock().needs_refill() {
+            return;
+        }
+        let Ok(write_guard) = sequence.write_lock.clone().try_lock_owned() else { return };
+        let (inner, keeps_reserve) = (self.clone(), self.may_keep_reserve(&sequence));
+        let Some(write) = sequence.allocator.lock().refill(0, keeps_reserve) else { return };
+        self.spawn.spawn(Box::pin(async move {
+            let context = inner.task_context(target, inner.clock.now() + DEFAULT_DEADLINE);
+            if let Err(error) = context.write_sequence(&sequence, write).await {
+                tracing::debug!(?error, "the reserve of a sequence was not refilled");
+            }
+            drop(write_guard);
+        }));
+    }
+}
+
+impl RequestContext<'_> {
+    pub(super) async fn sequence(&self, inner: &Arc<Inner>, request: SequenceRequest) -> Result<Reply, RegionError> {
+        let (state, error) = match self.serve_sequence(inner, request).await {
+            Ok(state) => (state, None),
+            Err(SequenceError::Key(error)) => (None, Some(error)),
+            Err(SequenceError::Region(error)) => return Err(error),
+        };
+        Ok(reply(Body::Sequence(SequenceResponse { state, error })))
+    }
+
+    pub(super) async fn flush_sequences(&self, request: FlushSequencesRequest) -> Result<Reply, RegionError> {
+        // Only the leader may answer.
+        self.snapshot().await?;
+        self.inner.flush_range(&request.range.unwrap_or_default().into()).await;
+        Ok(reply(Body::FlushSequences(FlushSequencesResponse {})))
+    }
+
+    async fn serve_sequence(
+        &self,
+        inner: &Arc<Inner>,
+        request: SequenceRequest,
+    ) -> Result<Option<SequenceState>, SequenceError> {
+        let (version, _) = self.read_sequence(&request.key).await?;
+        let is_draw = request.count > 0 && request.give_back.is_none();
+        let sequence = inner.sequence_at(&request.key, self.target, is_draw);
+        let state = {
+            let mut allocator = sequence.allocator.lock();
+            allocator.add_demand(if is_draw { request.count } else { 0 });
+            let is_valid = allocator.has_version(version) || inner.planted_bug.has(Planted::KeepStaleReserve);
+            if is_valid { allocator.serve(&request) } else { None }
+        };
+        if let Some(state) = state {
+            if state.count > 0 {
+                inner.refill_ahead(sequence, self.target);
+            }
+            return Ok(Some(state));
+        }
+        let (inner, target, deadline) = (inner.clone(), self.target, self.deadline);
+        let (mark, (sender, receiver)) = (PathMark::now(), oneshot::channel());
+        let task = async move { inner.task_context(target, deadline).load_and_serve(&sequence, &request).await };
+        self.inner.spawn.spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
+        let (result, round_trips) =
+            receiver.await.map_err(|_| RegionError::server_busy("a store that stops", BUSY_BACKOFF_MS))?;
+        mark.record(round_trips);
+        result
+    }
+
+    /// Serves a request for which the allocator is out of date or has too few values. Returns `None` if the sequence's
+    /// key was deleted.
+    async fn load_and_serve(
+        &self,
+        sequence: &Sequence,
+        request: &SequenceRequest,
+    ) -> Result<Option<SequenceState>, SequenceError> {
+        let _write_guard = self.before_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let definition = request.definition.unwrap_or_default();
+        let (version, stored) = self.read_sequence(&sequence.key).await?;
+        let beginning = (version == Timestamp::ZERO).then_some(Value { last: definition.first, called: false });
+        let Some(stored) = stored.or(beginning) else { return Ok(None) };
+        if !sequence.allocator.lock().has_version(version) {
+            sequence.allocator.lock().load(version, stored);
+        }
+        // Other draws may use up the values that a write has added.
+        loop {
+            let keeps_reserve = self.inner.may_keep_reserve(sequence);
+            let write = {
+                let mut allocator = sequence.allocator.lock();
+                if let Some(state) = allocator.serve(request) {
+                    return Ok(Some(state));
+                }
+                allocator.define(definition);
+                allocator.refill(request.count, keeps_reserve)
+            };
+            let write = write.ok_or_else(|| MvccError::corrupt(&sequence.key, "a sequence cannot be refilled"))?;
+            self.write_sequence(sequence, write).await?;
+        }
+    }
+
+    async fn flush_sequence(&self, sequence: &Sequence) -> Result<(), SequenceError> {
+        let _write_guard = self.before_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
+        let Some(write) = sequence.allocator.lock().flush() else { return Ok(()) };
+        self.write_sequence(sequence, write).await
+    }
+
+    /// Returns the newest version of a sequence's key. Fails at a lock, whose transaction may have committed.
+    async fn read_sequence(&self, key: &Bytes) -> Result<(Timestamp, Option<Value>), SequenceError> {
+        let snapshot = self.snapshot().await?;
+        check_keys(&snapshot.region, [&key[..]])?;
+        let reader = self.reader(&snapshot);
+        if let Some(lock) = reader.lock(key)? {
+            return Err(SequenceError::Key(KeyError { kind: Some(key_error::Kind::Locked(lock.to_wire(key))) }));
+        }
+        let (version, bytes) = reader.newest_value(key)?;
+        let decode = |bytes: Bytes| Value::decode(&bytes).ok_or_else(|| MvccError::corrupt(key, "not a sequence"));
+        Ok((version, bytes.map(decode).transpose()?))
+    }
+
+    /// Commits `write` in one phase, and tells the allocator. The caller holds the sequence's write lock.
+    async fn write_sequence(&self, sequence: &Sequence, write: SequenceWrite) -> Result<(), SequenceError> {
+        let newest_reads = self.inner.concurrency.newest_reads().read_counter();
+        let start_ts = self.fresh_timestamp().await?.0;
+        let mutation = Mutation {
+            kind: MutationKind::Put.into(),
+            key: sequence.key.clone(),
+            value: write.value.encode(),
+            // A `seen_ts` of 0 would stand for `start_ts`.
+            seen_ts: write.version.0.max(1),
+            is_speculative: write.version != Timestamp::ZERO,
+            ..Mutation::default()
+        };
+        let request = PrewriteRequest {
+            mutations: vec![mutation],
+            primary: sequence.key.clone(),
+            start_ts,
+            try_one_pc: true,
+            txn_size: 1,
+            newest_reads,
+            ..PrewriteRequest::default()
+        };
+        match Box::pin(self.prewrite(request)).await?.response.body {
+            Some(Body::Prewrite(response)) if response.one_pc_commit_ts != 0 => {
+                sequence.allocator.lock().on_commit(write, Timestamp(response.one_pc_commit_ts));
+                Ok(())
+            }
+            Some(Body::Prewrite(mut response)) => Err(SequenceError::Key(response.errors.pop().unwrap_or_default())),
+            _ => Err(MvccError::corrupt(&sequence.key, "a prewrite has no response").into()),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Finds one row in one round trip, where a snapshot, an index entry and the row would take three.
+//!
+//! This node's own replicas give a *hint*: the row that probably matches. One request then reads or locks the newest
+//! version of that row at its leader. If it matches too, it is the answer at that instant, because no other row can have
+//! the same unique key. Otherwise the statement runs at a snapshot. So a stale hint costs time, but changes no result.
+
+use bytes::Bytes;
+use catalog::{error::SqlResult, types::Datum};
+use kv::{OnLocked, RowLockMode, RowStatus, Txn};
+
+use table::{read::bounds::Spans, write::Target};
+
+use super::{
+    Access, Selection, by_index,
+    execution_state::ExecutionState,
+    run::{passes_filter, point_keys},
+};
+
+/// A statement's search for one row by its primary key or a unique index.
+pub(super) struct HintedLookup<'a> {
+    target: &'a Target,
+    selection: &'a Selection,
+    work: &'a ExecutionState<'a>,
+    txn: &'a Txn,
+}
+
+impl<'a> HintedLookup<'a> {
+    /// Returns `None` unless the statement may read at any instant of its run, and searches for one key.
+    pub(super) fn new(target: &'a Target, selection: &'a Selection, work: &'a ExecutionState<'a>) -> Option<Self> {
+        let txn = work.reader.main();
+        let applies = work.may_read_newest
+            && matches!(&selection.access, Access::Points(points) if points.len() == 1)
+            && !work.reader.is_unpublished(target.table.storage_id)
+            && !txn.has_spilled();
+        applies.then_some(HintedLookup { target, selection, work, txn })
+    }
+
+    /// Returns the key and the values of the row that probably matches. Returns `None` if this node's replicas have no
+    /// such row, or if the statement needs no other node anyway.
+    async fn hint(&self) -> Option<(Bytes, Vec<Datum>)> {
+        let (Access::Points(points), env) = (&self.selection.access, self.work.env(&[])) else { return None };
+        let client = self.txn.client();
+        let saves_requests = |key: &Bytes| client.pd().is_remote() || client.is_remote(key);
+        let key = match self.selection.index.map(|place| &self.target.indexes[place]) {
+            None => point_keys(points, &self.target.codec, &env).ok()?.pop().filter(saves_requests)?,
+            Some(index) => {
+                let Ok(Spans::Points(mut entries)) = by_index::spans(&self.selection.access, index.form(), &env) else {
+                    return None;
+                };
+                let are_rows_remote = client.is_remote(&self.target.table.rows().start);
+                let entry = entries.pop().filter(|entry| are_rows_remote || saves_requests(entry))?;
+                index.row_key(&entry, &self.txn.get_hint(&entry).await?).ok()?
+            }
+        };
+        let row = self.decode_if_match(&key, &self.txn.get_hint(&key).await?)?;
+        Some((key, row))
+    }
+
+    /// Returns the newest version of the hinted row, if it matches.
+    pub(super) async fn read(&self) -> SqlResult<Option<Vec<Datum>>> {
+        let Some((key, _)) = self.hint().await else { return Ok(None) };
+        Ok(self.txn.get_alone(&key).await?.and_then(|value| self.decode_if_match(&key, &value)))
+    }
+
+    /// Locks the hinted row in the mode that `mode_of` gives for it, and returns its key and newest version. Returns
+    /// `None`, and leaves no new lock, if that version is busy, does not match or needs another mode.
+    pub(super) async fn lock(
+        &self,
+        mode_of: impl Fn(&Bytes, &[Datum]) -> Option<RowLockMode>,
+    ) -> SqlResult<Option<(Bytes, Vec<Datum>)>> {
+        let Some((key, hint)) = self.hint().await else { return Ok(None) };
+        let (Some(locking), Some(mode)) = (&self.work.locking, mode_of(&key, &hint)) else { return Ok(None) };
+        let (place, request) = (self.txn.lock_place(), locking.request(mode, OnLocked::Skip));
+        let row = self.txn.lock_rows(std::slice::from_ref(&key), &request).await?.pop();
+        let value = row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
+        let row =
+            value.and_then(|value| self.decode_if_match(&key, &value)).filter(|row| mode_of(&key, row) == Some(mode));
+        if row.is_none() {
+            self.txn.restore_locks(place).await;
+        }
+        Ok(row.map(|row| (key, row)))
+    }
+
+    /// Decodes a row that passes the WHERE clause. An error is left for the run at a snapshot to raise.
+    fn decode_if_match(&self, key: &Bytes, value: &Bytes) -> Option<Vec<Datum>> {
+        let row = self.target.codec.decode(key, value).ok()?;
+        passes_filter(self.selection, &self.work.env(&row)).ok()?.then_some(row)
+    }
+}
