@@ -5,7 +5,6 @@ use std::{borrow::Cow, ops::Range};
 
 use rupg_sql::nodes::{A_Expr, A_Expr_Kind, Node};
 
-use crate::catalog::aliases;
 use crate::parse::{
     collate::{operand_start, push_expr_children},
     in_lists,
@@ -55,8 +54,9 @@ fn comparisons(list: &A_Expr, tokens: &Tokens<'_>) -> Option<(Range<usize>, Stri
     let (membership, operator, junction) = if excludes { ("NOT IN", "<>", " AND ") } else { ("IN", "=", " OR ") };
     let text = |range: Range<usize>| &tokens.text[tokens.span(range)];
     let (operand, mut end) = (text(first..keyword), keyword + 1 + usize::from(excludes));
-    // A bound text has the markers of its operators behind the keyword.
-    let markers = String::from_iter(aliases::ids(text(keyword..end + 1)).into_iter().map(aliases::marker));
+    // In a bound text, comments behind the keyword mark its operators.
+    let gaps = (keyword..end).map(|at| &tokens.text[tokens.span(at..at + 1).end..tokens.span(at + 1..at + 2).start]);
+    let markers = String::from_iter(gaps.filter(|gap| !gap.trim().is_empty()));
     let (mut terms, mut together) = (Vec::new(), Vec::new());
     for is_single in in_lists::separately_compared_items(list)? {
         let start = end + 1;
