@@ -98,7 +98,8 @@ pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace,
     LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, ReadBarrier, RegionRoute, ReinsertedKey,
-    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Txn,
+    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, Speculation,
+    SubstituteSnapshot, Txn,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,

@@ -89,6 +89,11 @@ pub enum Planted {
     /// Injected store bug: the leader accepts a write based on a follower read without checking that the read was
     /// current.
     TrustSpeculativeRead,
+    /// Injected store bug: a speculative statement is valid although its replica has missed a write of what it has read.
+    IgnoreRecentWrites,
+    /// Injected client bug: a speculative statement's constraint checks are validated before other stores have granted
+    /// its locks.
+    ValidateBeforeLocks,
     /// Injected client bug: a transaction reads from followers after it has bulk-loaded keys at its own snapshot.
     FollowerAfterLoad,
     /// Injected store bug: a follower answers after a read barrier although it has not applied the read index.

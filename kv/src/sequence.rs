@@ -118,8 +118,8 @@ pub(crate) struct Allocator {
     /// The number of values that were requested recently.
     demand: u64,
     draw_count: u64,
-    /// The draw whose end can still be given back.
-    last_draw: Option<(DrawId, Block)>,
+    /// The draw whose values can still be given back, and the state before it.
+    last_draw: Option<(DrawId, Block, Value)>,
 }
 
 impl Allocator {
@@ -147,9 +147,11 @@ impl Allocator {
     pub(crate) fn serve(&mut self, request: &SequenceRequest) -> Option<SequenceState> {
         let (definition, mut count, mut draw) = (request.definition.unwrap_or_default(), 0, None);
         if let Some(id) = request.give_back {
-            if let Some((_, block)) = self.last_draw.take_if(|(last, block)| *last == id && request.count < block.count)
+            if let Some((_, block, before)) =
+                self.last_draw.take_if(|(last, block, _)| *last == id && request.count <= block.count)
             {
-                (self.current, self.reserve) = (block.state_without(request.count), self.reserve + request.count);
+                self.current = if request.count == block.count { before } else { block.state_without(request.count) };
+                self.reserve += request.count;
             }
         } else if request.count > 0
             && let Some(block) = self.current.next_block(&definition, request.count)
@@ -157,7 +159,7 @@ impl Allocator {
             self.reserve = self.reserve.checked_sub(block.count).filter(|_| definition == self.definition)?;
             self.draw_count += 1;
             let id = DrawId { version: self.version.0, number: self.draw_count };
-            (self.current, self.last_draw) = (block.end(), Some((id, block)));
+            (self.current, self.last_draw) = (block.end(), Some((id, block, self.current)));
             (count, draw) = (block.count, Some(id));
         }
         Some(SequenceState { last_value: self.current.last, is_called: self.current.called, count, draw })

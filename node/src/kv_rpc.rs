@@ -55,8 +55,11 @@ impl KvRpc {
             return region_error_response(RegionError { kind: None, message });
         }
         let counted = RequestSample::of(&request);
-        if let Some(Asked::ReadBarrier(barrier)) = &request.body {
-            self.load.count_barrier(self.clock.now(), StoreId(header.caller_store), barrier);
+        let count = |follower| self.load.count_follower_reads(self.clock.now(), StoreId(header.caller_store), follower);
+        match &request.body {
+            Some(Asked::ReadBarrier(barrier)) => barrier.followers.iter().for_each(count),
+            Some(Asked::Speculation(request)) => request.reads.iter().flat_map(|reads| &reads.replica).for_each(count),
+            _ => {}
         }
         let fragment = match &request.body {
             Some(Asked::Scan(scan)) => scan.fragment.clone(),

@@ -189,8 +189,8 @@ impl LoadMeter {
 
     /// Counts a read barrier as one short read in each region that `gateway` has read since its last request. A barrier
     /// also names regions that nobody reads, and their leaders should stay where they are.
-    pub fn count_barrier(&self, now: Instant, gateway: StoreId, barrier: &proto::wire::ReadBarrierRequest) {
-        for follower in barrier.followers.iter().filter(|follower| follower.reads > 0) {
+    pub fn count_follower_reads(&self, now: Instant, gateway: StoreId, follower: &proto::wire::FollowerProgress) {
+        if follower.reads > 0 {
             let read = RequestSample::of_short_read(RegionId(follower.region_id), &Bytes::new(), gateway);
             let read = RequestSample { sample: None, follower_reads: follower.reads - 1, ..read };
             self.count(now, read, &KvResponse::default(), 0);

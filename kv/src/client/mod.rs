@@ -31,6 +31,7 @@ mod sequence;
 pub(crate) mod serializable;
 mod service_safe_points;
 mod size;
+mod speculation;
 mod statement;
 mod txn;
 mod undo_marks;
@@ -64,6 +65,7 @@ pub use feed::ChangeScan;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
+pub use speculation::Speculation;
 pub use statement::OwnChange;
 pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
@@ -132,11 +134,12 @@ impl Default for ClientConfig {
 /// the store uses this count to order a commit after them (`newest.rs`).
 type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
-/// What the stores have last reported in their responses, for use in prewrites.
+/// What the stores have last reported in their responses.
 #[derive(Default)]
 struct StoreReports {
     newest_reads: Mutex<Arc<StoreReadCounts>>,
     clocks: Mutex<locks::lock_leases::StoreClocks>,
+    speculation: Mutex<speculation::SpeculationHistory>,
 }
 
 /// Runs transactions. Cheap to clone; clones share the region map.
@@ -221,6 +224,10 @@ impl Client {
         &self.inner.conflicts
     }
 
+    fn speculation_history(&self) -> parking_lot::MutexGuard<'_, speculation::SpeculationHistory> {
+        self.inner.store_reports.speculation.lock()
+    }
+
     pub(crate) fn has_planted_bug(&self, bug: Planted) -> bool {
         self.inner.config.plant.has(bug)
     }
@@ -236,7 +243,7 @@ impl Client {
     /// from PD, as with [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
-        Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
+        Some(Txn::new(self.clone(), start_ts, self.store_read_counts()).at_fresh_snapshot())
     }
 
     /// Like [`Client::begin`], but does not wait for a remote PD if a prefetched timestamp can identify the transaction.
@@ -306,6 +313,17 @@ impl Client {
     /// Returns whether the cached route of `key` leads to another node's store.
     pub fn is_remote(&self, key: &[u8]) -> bool {
         self.inner.regions.read().locate(key).is_some_and(|route| Some(route.store) != self.inner.rpc.local_store())
+    }
+
+    /// Returns whether one of the first few cached routes of `range` leads to another node's store.
+    pub fn is_partly_remote(&self, range: &KeyRange) -> bool {
+        const MAX_ROUTES: usize = 16;
+        self.inner
+            .regions
+            .read()
+            .routes_in(range)
+            .take(MAX_ROUTES)
+            .any(|route| Some(route.store) != self.inner.rpc.local_store())
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.

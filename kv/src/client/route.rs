@@ -187,6 +187,9 @@ impl Client {
                         self.record_read_count(route.store, newest_reads);
                     }
                     self.record_store_time(route.store, &reply);
+                    if let index @ 1.. = reply.response.pushed_index {
+                        self.speculation_history().record_pushed_index(route.region.id, proto::LogIndex(index));
+                    }
                     if !route.known_leader && !reply.response.of_the_past {
                         self.inner.regions.write().on_answer(route);
                     }

@@ -16,6 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use proto::{KeyRange, StoreId, Timestamp};
 use raftstore::Instant;
 
+use super::speculation::{NEWEST_TS, SpeculationLog};
 use super::{
     Client, RoundTrips, StoreReadCounts,
     active_timestamps::TimestampGuard,
@@ -182,8 +183,10 @@ pub(crate) struct State {
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted_keys: Reinsertions,
     pub(crate) speculative_read: Option<SpeculativeRead>,
-    /// The snapshot of [`Client::begin_without_waiting`]. It takes the place of the start timestamp in conflict checks,
-    /// and as the lower bound of the commit timestamp.
+    /// Set while a statement runs speculatively.
+    pub(super) speculation: Option<Box<SpeculationLog>>,
+    /// The snapshot of [`Client::begin_without_waiting`], or the timestamp from [`super::Speculation::validate`]. It takes
+    /// the place of the start timestamp in conflict checks, and as the lower bound of the commit timestamp.
     pub(crate) start_snapshot: Option<LazyReadTs>,
     /// The background release of the row locks, started when the transaction ended.
     pub(super) release: Option<LockRelease>,
@@ -191,6 +194,11 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Returns the number of lock requests so far, with those that a speculation has deferred.
+    fn lock_count(&self) -> usize {
+        self.locks.request_count() + self.speculation.as_ref().map_or(0, |log| log.locks.len())
+    }
+
     /// Looks `key` up in the transaction's in-memory writes. Ignores writes with a sequence number above `generation`.
     pub(crate) fn lookup_own_write(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.lookup(key, generation), &self.spill_state) {
@@ -375,7 +383,11 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        Txn { snapshot: LazyReadTs::deferred(), barrier: None, ..self.clone() }
+        let snapshot = self.inner.state.lock().speculation.as_mut().map_or_else(LazyReadTs::deferred, |log| {
+            log.reads_follow_locks |= !log.locks.is_empty();
+            LazyReadTs::at(NEWEST_TS)
+        });
+        Txn { snapshot, barrier: None, ..self.clone() }
     }
 
     /// Returns a clone of the transaction that counts its read and row lock requests in `trips`, for EXPLAIN ANALYZE.
@@ -456,7 +468,13 @@ impl Txn {
 
     pub(super) fn point_read_options(&self, ts: Timestamp) -> PointReadOptions<'_> {
         let barrier = self.usable_barrier(&self.inner.state.lock()).filter(|_| self.read_ts_taken() == Some(ts));
-        PointReadOptions { ts, source: self.inner.read_source, barrier, own: self.own_writes() }
+        PointReadOptions {
+            ts,
+            source: self.inner.read_source,
+            barrier,
+            own: self.own_writes(),
+            speculation: self.is_speculating().then_some(self),
+        }
     }
 
     /// The values of several keys, in the order asked; regions are asked in parallel.
@@ -610,6 +628,7 @@ impl Txn {
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         let released = {
             let mut state = self.inner.state.lock();
+            _ = state.forbid_speculation();
             let released = state.locks.take_keys_since(keys, place.0);
             state.record_released_reads(released.values().flatten());
             released
@@ -627,7 +646,7 @@ impl Txn {
     /// Returns a marker that separates the row locks taken so far from later ones, for [`Txn::unlock_rows`]. Unlike a
     /// savepoint, it cannot undo writes.
     pub fn lock_place(&self) -> LockPlace {
-        LockPlace(self.inner.state.lock().locks.request_count())
+        LockPlace(self.inner.state.lock().lock_count())
     }
 
     /// Returns the number by which the caller marks the values that it writes now. It is the start timestamp, unless
@@ -650,7 +669,7 @@ impl Txn {
     /// Creates a savepoint for [`Txn::roll_back_to`].
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.inner.state.lock();
-        Savepoint { writes: state.buffer.savepoint(), locks: state.locks.request_count() }
+        Savepoint { writes: state.buffer.savepoint(), locks: state.lock_count() }
     }
 
     /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
@@ -672,6 +691,8 @@ impl Txn {
     pub async fn restore_locks(&self, place: LockPlace) {
         let (released, downgrade) = {
             let mut state = self.inner.state.lock();
+            let deferred_count = place.0.saturating_sub(state.locks.request_count());
+            state.speculation.iter_mut().for_each(|log| log.locks.truncate(deferred_count));
             let released = state.locks.take_since(place.0);
             let downgrade = state.locks.downgrade_since(place.0);
             state.record_released_reads(released.values().chain(downgrade.rows.values()).flatten());

@@ -33,7 +33,7 @@ use proto::{
 };
 use raftstore::{Instant, RegionSnapshot};
 
-use crate::{Reply, planted::Planted};
+use crate::{Reply, mvcc::BypassedLocks, planted::Planted};
 
 use super::{
     RequestContext, Service, check_keys,
@@ -117,7 +117,7 @@ impl RequestContext<'_> {
         if let Err(refused) = self.check_safe_point(read_ts).await? {
             return Ok(Some(get_error_reply(refused)));
         }
-        let seen = bypassed_locks(request.own, request.passed.clone());
+        let seen = self.with_known_commits(bypassed_locks(request.own, request.passed.clone()));
         match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &seen) {
             Ok(Ok(pairs)) => {
                 Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
@@ -167,6 +167,12 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Lets a read see the writes in the locks of those transactions that the caller knows to be committed.
+    pub(super) fn with_known_commits(&self, locks: BypassedLocks) -> BypassedLocks {
+        let commits = self.committed_txns.iter().map(|start_ts| (Timestamp(*start_ts), Timestamp::ZERO));
+        BypassedLocks { commits: commits.collect(), ..locks }
+    }
+
     pub(super) async fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
         let snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,
@@ -194,6 +200,8 @@ impl RequestContext<'_> {
     pub(super) fn fall_back_to_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),
+            // The caller of a read at an index has a fallback of its own.
+            _ if self.read_index.is_some() => Err(RegionError::server_busy("a read at a log index", 0)),
             Some(Ok(_)) | None => Ok(None),
         }
     }

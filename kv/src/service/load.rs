@@ -37,8 +37,9 @@ impl RequestContext<'_> {
         if let Err(refused) = self.check_safe_point(ts).await? {
             return answer(Some(refused));
         }
+        let recent_write = self.recent_write(&snapshot, None);
         match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
-            Ok(batch) => self.propose(&snapshot, batch, move |_| drop(begun)).await?,
+            Ok(batch) => self.propose(&snapshot, batch, move |_| drop((recent_write, begun))).await?,
             Err(refused) => return answer(Some(refused)),
         }
         answer(None)

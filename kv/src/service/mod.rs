@@ -43,6 +43,7 @@ mod safe_point;
 mod sequence;
 mod size;
 mod spans;
+mod speculation;
 mod spill;
 mod throttle;
 mod validate;
@@ -154,6 +155,8 @@ struct RequestContext<'a> {
     any_replica: bool,
     /// The index that a follower must have applied to answer. With `None`, its resolved timestamp decides.
     read_index: Option<LogIndex>,
+    /// See [`RequestHeader::committed_txns`].
+    committed_txns: &'a [u64],
     caller: Caller,
 }
 
@@ -317,22 +320,26 @@ impl Inner {
         if target.region == PD_REGION {
             return Err(RegionError::region_not_found(PD_REGION));
         }
-        let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
+        let (began, caller_store) = (self.clock.now(), header.caller_store.into());
         let call = RequestContext {
             inner: self,
             target,
-            deadline,
-            any_replica,
+            deadline: began + limit,
+            any_replica: header.any_replica,
             read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
+            committed_txns: &header.committed_txns,
             caller: header.into(),
         };
-        let reports_time = matches!(body, Body::LockRows(_) | Body::RowLocks(_) | Body::Prewrite(_));
+        let reports_time =
+            matches!(body, Body::LockRows(_) | Body::RowLocks(_) | Body::Prewrite(_) | Body::Speculation(_));
+        let is_short_prewrite = matches!(&body, Body::Prewrite(request) if request.try_one_pc || request.async_commit);
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
             Body::ScanSpans(request) => Box::pin(call.scan_spans(request)).await,
-            Body::ReadBarrier(request) => Box::pin(call.read_barrier(header.caller_store.into(), request)).await,
+            Body::ReadBarrier(request) => Box::pin(call.read_barrier(caller_store, request)).await,
+            Body::Speculation(request) => Box::pin(call.validate_speculation(caller_store, request)).await,
             Body::Prewrite(request) => Box::pin(call.prewrite(request)).await,
             Body::Commit(request) => Box::pin(call.commit(request)).await,
             Body::Rollback(request) => Box::pin(call.rollback(request)).await,
@@ -363,6 +370,7 @@ impl Inner {
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
         reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
+        reply.response.pushed_index = if is_short_prewrite { call.push_commit_index(caller_store, began) } else { 0 };
         reply.response.store_time = reports_time.then(|| self.store_time()).flatten();
         Ok(reply)
     }
@@ -435,7 +443,7 @@ fn is_engine_read_error(body: &kv_response::Body) -> bool {
         Body::DropGenerations(response) => response.error.as_ref(),
         Body::Load(response) => response.error.as_ref(),
         Body::Sequence(response) => response.error.as_ref(),
-        Body::FlushSequences(_) | Body::Tickets(_) => None,
+        Body::FlushSequences(_) | Body::Tickets(_) | Body::Speculation(_) => None,
         Body::Size(response) => response.error.as_ref(),
         Body::HeartbeatTxn(response) => response.error.as_ref(),
         Body::FindLocks(response) => response.error.as_ref(),

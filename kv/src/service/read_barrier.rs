@@ -40,15 +40,17 @@ const LAG_PAUSE: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Describes this store's replica for a read barrier. Call it after the snapshot's timestamp was issued. Returns
-    /// `None` unless the replica is a readable follower that keeps up with its leader.
+    /// `None` unless the replica is readable, and is its region's leader or keeps up with it.
     pub fn follower_progress(&self, target: &Target) -> Option<FollowerProgress> {
         let (view, applied) = self.inner.store.applied(target)?;
-        (view.role == Role::Follower && !self.inner.is_lagging(target.region)).then(|| FollowerProgress {
-            region_id: target.region.0,
-            epoch: Some(target.epoch.into()),
-            term: view.term.0,
-            applied_index: applied.0,
-            reads: 0,
+        (matches!(view.role, Role::Follower | Role::Leader) && !self.inner.is_lagging(target.region)).then(|| {
+            FollowerProgress {
+                region_id: target.region.0,
+                epoch: Some(target.epoch.into()),
+                term: view.term.0,
+                applied_index: applied.0,
+                reads: 0,
+            }
         })
     }
 }
@@ -66,14 +68,19 @@ impl Inner {
         if self.planted_bug.has(Planted::BarrierOmitsKeysInFlight) {
             keys_in_flight.clear();
         }
-        let has_lease = self.store.leased(&target).is_some();
-        let (view, applied) = self.store.applied(&target)?;
-        let is_confirmed = view.asleep
-            && view.serves
-            && view.term.0 == follower.term
-            && is_quorum(&view.region, [view.peer.store, caller]);
-        let index = RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight };
-        (has_lease || is_confirmed).then_some(index)
+        let is_leader = self.store.leased(&target).is_some() || self.is_confirmed_by(caller, follower, &target);
+        let (_, applied) = self.store.applied(&target).filter(|_| is_leader)?;
+        Some(RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight })
+    }
+
+    /// Returns whether this store is a hibernating leader, which still led when `caller` described its replica.
+    pub(super) fn is_confirmed_by(&self, caller: StoreId, follower: &FollowerProgress, target: &Target) -> bool {
+        self.store.applied(target).is_some_and(|(view, _)| {
+            view.asleep
+                && view.serves
+                && view.term.0 == follower.term
+                && is_quorum(&view.region, [view.peer.store, caller])
+        })
     }
 }
 

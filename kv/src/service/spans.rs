@@ -90,8 +90,10 @@ impl RequestContext<'_> {
         let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
         let seen = bypassed_locks(own, passed);
         if self.any_replica
-            && let Some(reply) =
-                Box::pin(self.scan_spans_as_follower(&spans, SpanPages::new(spec, seen.clone(), false))).await?
+            && let Some(reply) = Box::pin(
+                self.scan_spans_as_follower(&spans, SpanPages::new(spec, self.with_known_commits(seen.clone()), false)),
+            )
+            .await?
         {
             return Ok(reply);
         }

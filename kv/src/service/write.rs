@@ -38,6 +38,8 @@ pub(super) struct LatchedSnapshot {
     prewrite_guard: Option<PrewriteGuard>,
     write_guard: WriteGuard,
     decided_commit: Option<DecidedCommitGuard>,
+    /// The sorted keys of a prewrite, which speculative reads must not miss.
+    prewritten_keys: Option<Vec<Bytes>>,
 }
 
 impl RequestContext<'_> {
@@ -68,7 +70,11 @@ impl RequestContext<'_> {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
-        let stage = LatchedSnapshot { prewrite_guard: Some(begun), ..self.latch_and_snapshot(&keys).await? };
+        let stage = LatchedSnapshot {
+            prewrite_guard: Some(begun),
+            prewritten_keys: Some(keys.clone()),
+            ..self.latch_and_snapshot(&keys).await?
+        };
         self.wait_for_grace_period(&stage.snapshot, &keys).await?;
         if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
@@ -314,7 +320,8 @@ impl RequestContext<'_> {
         let mut batch = Batch::default();
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
-        self.propose(&snapshot, batch, move |_| drop(turn)).await?;
+        let recent_write = self.recent_write(&snapshot, None);
+        self.propose(&snapshot, batch, move |_| drop((recent_write, turn))).await?;
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
@@ -356,6 +363,7 @@ impl RequestContext<'_> {
             prewrite_guard: None,
             write_guard: writes,
             decided_commit: None,
+            prewritten_keys: None,
         })
     }
 
@@ -373,13 +381,20 @@ impl RequestContext<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        let LatchedSnapshot { latch_guard: turn, snapshot, prewrite_guard: begun, write_guard: writes, decided_commit } =
-            stage;
+        let LatchedSnapshot {
+            latch_guard: turn,
+            snapshot,
+            prewrite_guard: begun,
+            write_guard: writes,
+            decided_commit,
+            prewritten_keys,
+        } = stage;
+        let recent_write = prewritten_keys.map(|keys| self.recent_write(&snapshot, Some(&keys)));
         let planted = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
         let then = move |applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
             // this write in flight, and the next row lock owner must find the latches free.
-            drop((published, decided_commit));
+            drop((recent_write, published, decided_commit));
             drop(turn);
             // A refused write, for example after a split, is retried, so it must keep its row locks.
             if let Some(freed) = freed.filter(|_| applied || planted) {

@@ -180,6 +180,31 @@ struct SessionValues {
     current: CurrentValues,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
     prefetched: BTreeMap<u32, (Sequence, Draw, VecDeque<i64>)>,
+    /// Whether a [`SpeculativeDraws`] exists.
+    is_speculating: bool,
+}
+
+/// Keeps a speculative statement from leaving gaps. Until it is dropped, each sequence allows one draw of any size.
+pub struct SpeculativeDraws {
+    sequences: Arc<Sequences>,
+    values_before: CurrentValues,
+}
+
+impl SpeculativeDraws {
+    /// Lets the statement's next run use the same values. [`Sequences::give_back`] returns those that it leaves.
+    pub fn undo(self) {
+        self.sequences.restore(&self.values_before);
+        self.sequences.expect_calls(0);
+        for (_, draw, values) in self.sequences.session_values.lock().prefetched.values_mut() {
+            *values = draw.block.values().collect();
+        }
+    }
+}
+
+impl Drop for SpeculativeDraws {
+    fn drop(&mut self) {
+        self.sequences.session_values.lock().is_speculating = false;
+    }
 }
 
 impl SessionValues {
@@ -264,7 +289,32 @@ impl Sequences {
         self.next_values(sequence, count).await
     }
 
+    /// Begins the draws of a speculative statement. One that cannot be undone fails with 40001.
+    pub fn speculate(self: &Arc<Self>) -> SpeculativeDraws {
+        self.session_values.lock().is_speculating = true;
+        SpeculativeDraws { sequences: Arc::clone(self), values_before: self.current_values() }
+    }
+
+    /// Draws `count` values for the running statement, unless it has some left or may not draw again.
+    async fn prefetch(&self, sequence: &Sequence, count: u64) -> SqlResult<()> {
+        let may_draw = {
+            let mut values = self.session_values.lock();
+            let is_speculating = values.is_speculating;
+            values.prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty() && !is_speculating)
+        };
+        if may_draw && sequence.options.cache == 1 {
+            let draw = Box::pin(store::draw(&self.pools.client, sequence, count)).await?;
+            let batch = (Arc::clone(sequence), draw, draw.block.values().collect());
+            self.session_values.lock().prefetched.insert(sequence.id, batch);
+        }
+        Ok(())
+    }
+
     async fn next_values(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
+        let is_speculating = self.session_values.lock().is_speculating;
+        if is_speculating {
+            self.prefetch(sequence, count as u64).await?;
+        }
         let ahead = self
             .session_values
             .lock()
@@ -272,6 +322,9 @@ impl Sequences {
             .map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
         let mut values = ahead.unwrap_or_default();
         if values.len() < count {
+            if is_speculating {
+                return Err(SqlError::serialization("A speculative statement needs further values of a sequence."));
+            }
             let expected_count = self.expected_calls.load(Ordering::Relaxed);
             values.extend(Box::pin(self.pools.take(sequence, count - values.len(), expected_count)).await?);
         }
@@ -297,13 +350,8 @@ impl Sequences {
             0 if calls >= AHEAD.start && !sequence.options.cycle => calls.min(AHEAD.end),
             count => count.min(MAX_RESERVED),
         };
-        if count > 1
-            && sequence.options.cache == 1
-            && self.session_values.lock().prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty())
-        {
-            let draw = store::draw(&self.pools.client, sequence, count).await?;
-            let batch = (Arc::clone(sequence), draw, draw.block.values().collect());
-            self.session_values.lock().prefetched.insert(sequence.id, batch);
+        if count > 1 {
+            self.prefetch(sequence, count).await?;
         }
         self.next_values(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }

@@ -214,6 +214,9 @@ impl Txn {
             self.rollback();
             return Err(Error::Aborted);
         }
+        if full || flushes {
+            self.state()?.forbid_speculation()?;
+        }
         match (full, flushes) {
             (true, _) => self.spill().await,
             (false, true) => Box::pin(self.spill_in_background()).await,
@@ -258,6 +261,7 @@ impl Txn {
     /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
     pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
+            self.inner.state.lock().forbid_speculation()?;
             let _one = self.inner.spill_mutex.lock().await;
             while self.advance_batch().await?.is_some() {}
             Ok(())

@@ -111,9 +111,10 @@ impl Txn {
             let start_snapshot = self.set_conflict_check_ts(&mut mutations).await?;
             // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
             // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
-            // holders.
+            // holders. The validation of a speculative statement has made sure of both.
+            let is_validated = self.inner.state.lock().start_snapshot.is_some();
             let renewed = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
-                || mutations.iter().any(|write| write.guard.is_some());
+                || (!is_validated && mutations.iter().any(|write| write.guard.is_some()));
             // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
             // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.

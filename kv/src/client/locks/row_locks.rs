@@ -138,12 +138,20 @@ impl Txn {
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
-            let weaker = |key: &Bytes| match (state.lookup_own_write(key, NEWEST), state.locks.mode(key)?) {
-                (BufferLookup::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
-                (BufferLookup::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
+            let keys = std::collections::BTreeSet::from_iter(
+                keys.iter().filter(|key| state.lookup_own_write(key, NEWEST) == BufferLookup::Unknown),
+            );
+            let weaker = |mode| match mode {
+                RowLockMode::NoKeyWrite => Some(RowLockMode::NoKeyUpdate),
+                RowLockMode::KeyWrite => Some(RowLockMode::Update),
                 _ => None,
             };
-            let rows = Vec::from_iter(keys.iter().filter_map(weaker));
+            if let Some(log) = &mut state.speculation {
+                let locks = log.locks.iter_mut().filter(|lock| keys.contains(&lock.key));
+                return locks.for_each(|lock| lock.mode = weaker(lock.mode).unwrap_or(lock.mode));
+            }
+            let rows =
+                Vec::from_iter(keys.into_iter().filter_map(|key| Some((key.clone(), weaker(state.locks.mode(key)?)?))));
             state.locks.downgrade(rows)
         };
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
@@ -224,6 +232,13 @@ impl Txn {
         lock: &RowLock,
         parents: &[Bytes],
     ) -> Result<Vec<LockedRow>, Error> {
+        if self.is_speculating() {
+            for key in keys {
+                let is_new = self.state()?.buffer.is_inserted(key);
+                self.defer_locks(std::slice::from_ref(key), lock, is_new.then_some(false))?;
+            }
+            return Ok(vec![LockedRow::default(); keys.len()]);
+        }
         let needs_several_rounds =
             !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
         let mut rows =
@@ -337,6 +352,7 @@ impl Txn {
         requested_keys.dedup();
         let rows = match requested_keys.len() {
             0 => Vec::new(),
+            _ if self.is_speculating() => Box::pin(self.lock_speculatively(&requested_keys, lock)).await?,
             2.. if lock.on_locked == OnLocked::Skip => {
                 Box::pin(self.lock_in_parallel(&requested_keys, lock, snapshot)).await?
             }
@@ -395,6 +411,7 @@ impl Txn {
             OnLocked::WaitFor(limit) => Some(client.inner.clock.now() + limit),
             _ => None,
         };
+        self.state()?.forbid_speculation()?;
         self.keep_alive();
         let mut waits = RowLockRetryState::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
@@ -463,7 +480,12 @@ impl Txn {
         }
     }
 
-    fn request(&self, keys: &[Bytes], lock: &RowLock, snapshot_ts: u64) -> Result<LockRowsRequest, Error> {
+    pub(in crate::client) fn request(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        snapshot_ts: u64,
+    ) -> Result<LockRowsRequest, Error> {
         let policy = match lock.on_locked {
             OnLocked::Wait | OnLocked::WaitFor(_) => RowLockPolicy::Wait,
             OnLocked::Refuse => RowLockPolicy::Refuse,
@@ -492,7 +514,7 @@ impl Txn {
         })
     }
 
-    fn on_locks_granted(
+    pub(in crate::client) fn on_locks_granted(
         &self,
         keys: &[Bytes],
         place: LockScope,

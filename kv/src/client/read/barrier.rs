@@ -145,7 +145,7 @@ impl ReadBarrier {
     ) -> Option<Reply> {
         let answer = self.answer_for(client, ts, route)?.await;
         if let Some(index) = usable_index(&answer, route, |key| reads_key(&request, key))
-            && let Some(reply) = client.read_at_index(route, index, request, deadline).await
+            && let Some(reply) = client.read_at_index(route, index, request, Vec::new(), deadline).await
         {
             return Some(reply);
         }
@@ -235,12 +235,20 @@ impl Client {
     }
 
     /// Reads this node's replica once it has applied `index`. Returns `None` after any error.
-    async fn read_at_index(&self, route: &Route, index: LogIndex, body: Body, deadline: Deadline) -> Option<Reply> {
+    pub(in crate::client) async fn read_at_index(
+        &self,
+        route: &Route,
+        index: LogIndex,
+        body: Body,
+        committed_txns: Vec<u64>,
+        deadline: Deadline,
+    ) -> Option<Reply> {
         let patience = self.remaining(deadline).min(timeout_after(0));
         let mut request = self.request(route, body, patience, ReadSource::Nearest);
-        request.header.as_mut()?.read_index = index.0;
+        let header = request.header.as_mut()?;
+        (header.read_index, header.committed_txns) = (index.0, committed_txns);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
-        let reply = self.inner.rpc.call(self.local_follower(route)?, request).await.ok()?;
+        let reply = self.inner.rpc.call(self.inner.rpc.local_store()?, request).await.ok()?;
         let is_complete = match reply.response.body.as_ref()? {
             kv_response::Body::Get(response) => response.error.is_none(),
             kv_response::Body::ScanSpans(response) => response.error.is_none(),

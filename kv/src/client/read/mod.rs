@@ -33,6 +33,8 @@ pub(crate) struct PointReadOptions<'a> {
     pub(crate) own: Option<OwnWrites>,
     /// The barrier after which this node's follower may answer instead of the leader.
     pub(crate) barrier: Option<&'a ReadBarrier>,
+    /// The handle that makes and records the read, if it speculates.
+    pub(crate) speculation: Option<&'a super::Txn>,
 }
 
 impl PointReadOptions<'_> {
@@ -52,9 +54,10 @@ impl Client {
             Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                Box::pin(
-                    self.read_at(key, PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None }),
-                )
+                Box::pin(self.read_at(
+                    key,
+                    PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None },
+                ))
                 .await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
@@ -100,6 +103,9 @@ impl Client {
             let request =
                 GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.bypassed_txns() };
             let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
+                _ if let Some(txn) = at.speculation => {
+                    Some(Box::pin(txn.read_speculatively(&route, Body::Get(request), deadline)).await?)
+                }
                 true => Box::pin(self.read_nearby(&route, Body::Get(request), at, deadline)).await,
                 false => {
                     let (request, patience) = (Body::Get(request), backoff.attempt_timeout());

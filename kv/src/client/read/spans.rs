@@ -243,6 +243,9 @@ impl Client {
             let (read_ts, limit, span_count) = (ts.0, limit as u64, spans.len());
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
             let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
+                _ if let Some(txn) = at.speculation => {
+                    Some(Box::pin(txn.read_speculatively(&route, request, deadline)).await?)
+                }
                 true => Box::pin(self.read_nearby(&route, request, at, deadline)).await,
                 false => {
                     let attempt = self.send_once_to(&route, from, request, backoff.attempt_timeout(), deadline).await;

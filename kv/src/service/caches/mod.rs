@@ -54,6 +54,7 @@ pub(super) struct Caches {
     pub(super) sequences: Mutex<SequenceTable>,
     pub(super) feed: Mutex<FeedIndex>,
     pub(super) pushed_commits: Mutex<PushedCommits>,
+    pub(super) recent_writes: Mutex<super::speculation::RecentWrites>,
     pub(super) decided_commits: std::sync::Arc<super::decided_commits::DecidedCommits>,
 }
 

@@ -107,8 +107,8 @@ async fn draw_in_transaction(client: &Client, sequence: &Sequence, count: u64) -
     Err(contention_error())
 }
 
-/// Gives the last `unused` values of `draw` back, which must not be all of them. Does nothing if the sequence has
-/// advanced or was altered since.
+/// Gives the last `unused` values of `draw` back; all of them only if a leader has served it. Does nothing if the
+/// sequence has advanced or was altered since.
 pub async fn give_back(client: &Client, sequence: &Sequence, draw: Draw, unused: u64) -> SqlResult<()> {
     if draw.id.is_some() {
         client.call_sequence(SequenceRequest { give_back: draw.id, ..request(sequence, unused) }).await?;

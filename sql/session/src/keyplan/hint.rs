@@ -31,7 +31,8 @@ impl<'a> HintedLookup<'a> {
         let applies = work.may_read_newest
             && matches!(&selection.access, Access::Points(points) if points.len() == 1)
             && !work.reader.is_unpublished(target.table.storage_id)
-            && !txn.has_spilled();
+            && !txn.has_spilled()
+            && !txn.is_speculating();
         applies.then_some(HintedLookup { target, selection, work, txn })
     }
 

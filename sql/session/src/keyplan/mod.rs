@@ -31,6 +31,8 @@ use table::{codec::IndexCodec, write::Target};
 
 use self::returning::Projection;
 
+use table::write::speculation;
+
 pub use access::{Access, Selection};
 
 /// A simple statement compiled to direct key accesses, which bypass the planner and the executor.
@@ -93,6 +95,32 @@ impl KeyPlan {
     /// Returns whether the plan is a SELECT without locks, of one value of a unique index.
     pub fn reads_one_by_index(&self) -> bool {
         matches!(self, KeyPlan::Read(ReadPlan { lock: None, selection: Selection { index: Some(_), access: Access::Points(points), .. }, .. }) if points.len() == 1)
+    }
+
+    /// Returns the plan's hash if it should speculate on this run, because one request cannot take all its locks.
+    /// `single` means that the statement is its whole transaction.
+    pub fn admit_speculation(
+        &self,
+        single: bool,
+        checks_keys: bool,
+        catalog: &catalog::CatalogSnapshot,
+        client: &kv::Client,
+    ) -> Option<u64> {
+        let table = &self.target().table;
+        let reads_many =
+            |selection: &Selection| matches!(&selection.access, Access::Points(points) if points.len() > 1);
+        let (needs_rounds, shape) = match self {
+            KeyPlan::Read(plan) => (reads_many(&plan.selection), 0),
+            KeyPlan::Insert(_) => (speculation::insert_needs_reads(table, catalog), 1),
+            KeyPlan::Modify(plan) => {
+                let frees_keys = plan.assignments.is_none() && table.indexes.iter().any(|index| index.unique);
+                let locks_keys = frees_keys && !(single && self.writes_without_snapshot());
+                let shape = 2 + plan.assignments.as_ref().map_or(0, Vec::len);
+                (checks_keys || locks_keys || run::assigns_key(plan) || reads_many(&plan.selection), shape)
+            }
+        };
+        (needs_rounds && speculation::needs_other_nodes(client, [table].into_iter()))
+            .then(|| speculation::admit(client, table, shape))?
     }
 
     /// Returns whether the plan is an INSERT, UPDATE or DELETE.

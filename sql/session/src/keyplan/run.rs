@@ -393,7 +393,7 @@ fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Ve
 }
 
 /// Whether the statement assigns a column of the primary key or of a unique index.
-fn assigns_key(plan: &ModifyPlan) -> bool {
+pub(super) fn assigns_key(plan: &ModifyPlan) -> bool {
     let table = &plan.target.table;
     let is_key = |at: &usize| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at);
     plan.assignments.iter().flatten().any(|(at, _)| is_key(at))

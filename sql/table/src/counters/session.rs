@@ -124,6 +124,13 @@ impl SessionCounters {
         self.merge(&mut self.levels.lock(), depth, committed);
     }
 
+    /// Ends the innermost subtransaction as if it had never run.
+    pub fn discard_subtransaction(&self) {
+        let mut levels = self.levels.lock();
+        let is_nested = levels.len() > 1;
+        levels.pop_if(|_| is_nested).iter_mut().for_each(|level| level.roll_back(&self.node));
+    }
+
     fn merge(&self, levels: &mut Vec<SubtransactionCounts>, depth: usize, committed: bool) {
         while levels.len() > depth + 1
             && let Some(mut inner) = levels.pop()

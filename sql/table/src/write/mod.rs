@@ -23,6 +23,7 @@ mod pending_keys;
 pub mod recorder;
 mod row_ids;
 mod row_writer;
+pub mod speculation;
 pub mod target;
 
 pub use batch::WriteOptions;

@@ -142,6 +142,8 @@ pub const BUGS: &[Bug] = &[
     Bug::Kv(kv::planted::Planted::SkipLeaderFloor),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustSpeculativeRead),
+    Bug::Kv(kv::planted::Planted::IgnoreRecentWrites),
+    Bug::Kv(kv::planted::Planted::ValidateBeforeLocks),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),
     #[cfg(feature = "planted-bugs")]

@@ -91,8 +91,9 @@ impl Operator for ModifyTableState {
                 WriteKind::Update if assigns_key(&node)? => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
-        self.load = (is_root && self.is_only_write && load::can_bulk_load(&node)).then(Box::default);
         let session = execution.write_session()?;
+        let may_load = is_root && self.is_only_write && !session.reader.main().is_speculating();
+        self.load = (may_load && load::can_bulk_load(&node)).then(Box::default);
         check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
         if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
             execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);

@@ -9,6 +9,7 @@ mod execute_arguments;
 mod explain;
 pub(super) mod query_portal;
 pub(super) mod run;
+mod speculation;
 
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
 

@@ -49,7 +49,7 @@ pub(crate) struct ExecutorRowSource {
 }
 
 /// A portal's parameter values and chosen plan, once its tables are locked.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct BoundPlan {
     parameters: Vec<Value>,
     /// The plan of the statement's first query.

@@ -257,14 +257,18 @@ impl Session {
         if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
-        let started = match &plan.kind {
-            PlanKind::Query(statement) => {
-                let started = self.start_in_executor(statement, portal, bound, single, is_retry);
-                let returned = self.transaction().return_unused_values();
-                started.and_then(|running| returned.map(|()| running))
-            }
-            _ => self.start_key_plan(&plan, portal, single, is_retry).await,
+        let speculation = match (!is_retry).then(|| self.admit_speculation(portal, &bound, single)).flatten() {
+            Some(hash) => Box::pin(self.speculate(hash, portal, bound.clone(), single)).await.transpose(),
+            None => None,
         };
+        let mut started = match speculation {
+            Some(result) => result,
+            None => self.start_plan(portal, bound, single, is_retry).await,
+        };
+        if matches!(plan.kind, PlanKind::Query(_)) {
+            let returned = self.transaction().return_unused_values();
+            started = started.and_then(|running| returned.map(|()| running));
+        }
         let mut running = match started {
             Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
@@ -278,6 +282,20 @@ impl Session {
             self.commit().await?;
         }
         Ok(running)
+    }
+
+    pub(super) async fn start_plan(
+        &mut self,
+        portal: &mut Portal,
+        bound: BoundPlan,
+        single: bool,
+        is_retry: bool,
+    ) -> SqlResult<RunningStatement> {
+        let plan = Arc::clone(&portal.plan);
+        match &plan.kind {
+            PlanKind::Query(statement) => self.start_in_executor(statement, portal, bound, single, is_retry),
+            _ => self.start_key_plan(&plan, portal, single, is_retry).await,
+        }
     }
 
     /// Reruns in the executor a read that the fast path for key lookups could not handle.
@@ -662,7 +680,7 @@ impl RunningStatement {
 
 /// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
 /// connection, an unknown commit outcome, a lack of resources and a cancel.
-fn may_come_from_stale_row(error: &SqlError) -> bool {
+pub(super) fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 

@@ -178,7 +178,7 @@ impl ConstraintEnforcer<'_> {
     /// checks a request each. Handles only foreign keys that reference a primary key. If a row is busy, it keeps
     /// none of the locks, because holding them during the wait could cause a deadlock.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
-        if self.state.plant.has(Planted::SkipParentLock) {
+        if self.state.plant.has(Planted::SkipParentLock) || self.reader.main().is_speculating() {
             return Ok(());
         }
         let (txn, mut keys) = (self.reader.main(), Vec::new());
@@ -255,6 +255,10 @@ impl ConstraintEnforcer<'_> {
     /// Locks the parent rows with these primary keys, and returns for each key whether its row is missing. A row that
     /// another transaction has inserted but not committed counts as missing, and is not waited for.
     async fn lock_rows(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
+        if txn.is_speculating() {
+            txn.defer_locks(keys, &self.key_share_lock(OnLocked::Skip), Some(true))?;
+            return Ok(vec![false; keys.len()]);
+        }
         let mut rows = txn.lock_rows(keys, &self.key_share_lock(OnLocked::Skip)).await?;
         let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
         if !busy.is_empty() {

@@ -1,0 +1,78 @@
+//! What a node remembers between speculations: which statements fail, and its own last commits. Pure logic, without I/O.
+
+use std::collections::VecDeque;
+
+use proto::{LogIndex, RegionId, Timestamp};
+
+/// The number of slots that statements are hashed into.
+const SLOTS: usize = 1024;
+/// A failure adds this to a statement's penalty, a success takes half of it off, and a run without speculation takes 1
+/// off. So a statement speculates while two of three attempts succeed, and otherwise about once in this many runs.
+const FAILURE_PENALTY: u8 = 16;
+/// The highest penalty with which a statement still speculates.
+const MAX_PENALTY: u8 = 2 * FAILURE_PENALTY;
+/// The number of commits, and of pushed commit indexes, that are remembered.
+const MAX_COMMITS: usize = 32;
+
+pub(crate) struct SpeculationHistory {
+    penalties: [u8; SLOTS],
+    /// The start timestamps of committed transactions whose locks this node's replicas may still have.
+    commits: VecDeque<u64>,
+    /// The commit indexes that leaders have sent to this node's replicas after its writes, newest first.
+    pushed_indexes: VecDeque<(RegionId, LogIndex)>,
+}
+
+impl Default for SpeculationHistory {
+    fn default() -> Self {
+        SpeculationHistory { penalties: [0; SLOTS], commits: VecDeque::new(), pushed_indexes: VecDeque::new() }
+    }
+}
+
+impl SpeculationHistory {
+    /// Counts a run of the statement with this hash, and returns whether it should speculate.
+    pub(super) fn admits(&mut self, statement: u64) -> bool {
+        let penalty = &mut self.penalties[statement as usize % SLOTS];
+        *penalty = penalty.saturating_sub(1);
+        *penalty <= MAX_PENALTY
+    }
+
+    pub(super) fn record_outcome(&mut self, statement: u64, is_valid: bool) {
+        let penalty = &mut self.penalties[statement as usize % SLOTS];
+        *penalty = match is_valid {
+            true => penalty.saturating_sub(FAILURE_PENALTY / 2),
+            false => penalty.saturating_add(FAILURE_PENALTY),
+        };
+    }
+
+    pub(crate) fn record_commit(&mut self, start_ts: Timestamp) {
+        self.commits.truncate(MAX_COMMITS - 1);
+        self.commits.push_front(start_ts.0);
+    }
+
+    pub(crate) fn record_pushed_index(&mut self, region: RegionId, index: LogIndex) {
+        self.pushed_indexes.truncate(MAX_COMMITS - 1);
+        self.pushed_indexes.push_front((region, index));
+    }
+
+    pub(super) fn commits(&self) -> Vec<u64> {
+        self.commits.iter().copied().collect()
+    }
+
+    pub(super) fn pushed_index(&self, region: RegionId) -> Option<LogIndex> {
+        self.pushed_indexes.iter().find(|(id, _)| *id == region).map(|(_, index)| *index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_statement_seldom_speculates_and_recovers() {
+        let mut history = SpeculationHistory::default();
+        let mut attempts =
+            |is_valid| (0..160).filter_map(|_| history.admits(7).then(|| history.record_outcome(7, is_valid))).count();
+        assert!((10..=13).contains(&attempts(false)));
+        assert!(attempts(true) >= 144);
+    }
+}

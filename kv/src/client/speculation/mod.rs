@@ -1,0 +1,225 @@
+//! Speculative execution: a READ COMMITTED statement that writes or locks rows costs one round trip, whatever it reads.
+//!
+//! ```text
+//!   run        reads: the newest rows of this node's replicas     locks: only noted     writes: buffered, as always
+//!   validate   one request to each leader: take these locks without waiting; were these spans written since?
+//!   invalid?   undo the writes, release the locks, and run the statement in the ordinary way
+//! ```
+//!
+//! This is optimistic concurrency control for a single statement, with the read validation of Silo (Tu et al., 2013,
+//! section 4.4). Each value was committed before it was read, and is still the newest when its leader answers. So all
+//! were current at the instant between the run and the validation, and that instant is the statement's snapshot. It
+//! needs no timestamp. Afterwards the transaction holds the same locks as after an ordinary run.
+//!
+//! A constraint check reads at a fresh snapshot *after* it has locked, so its reads must be validated after those locks
+//! are granted. One store does both in one request. Several stores take a second round.
+//!
+//! A speculating handle has the snapshot [`NEWEST_TS`], which no leader accepts. So a kind of read that is not recorded
+//! here fails, and ends the speculation. `service/speculation` has the leader's half.
+
+mod history;
+mod validate;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proto::{
+    KeyRange, LogIndex, RegionId, Timestamp,
+    keyspace::{FIRST_USER_TABLE, split_prefix},
+    version::Feature,
+    wire::{self, FollowerProgress, RowLockMode, kv_request::Body, kv_response},
+};
+use raftstore::Target;
+
+pub(super) use self::history::SpeculationHistory;
+use super::{LockedRow, Route, RowLock, Savepoint, Txn, route::Deadline, txn::State};
+use crate::{Error, Reply, codec};
+
+/// The snapshot of a speculating handle: the newest version of each key.
+pub(super) const NEWEST_TS: Timestamp = Timestamp::MAX;
+/// The most row locks, and the most keys or spans read, of a statement that still counts as short.
+const MAX_KEYS: usize = 512;
+/// The most bytes that a speculation reads.
+const MAX_READ_BYTES: usize = 256 << 10;
+
+/// The error that ends a speculation. The statement runs again, so no client sees it.
+pub(super) fn misspeculation() -> Error {
+    Error::Conflict { key: Bytes::new() }
+}
+
+/// A row lock that the validation will take.
+pub(super) struct DeferredLock {
+    pub(super) key: Bytes,
+    pub(super) mode: RowLockMode,
+    /// See [`RowLock::absent`].
+    absent: bool,
+    /// Whether the key has a committed row, if the statement has assumed that without reading it.
+    assumed_row: Option<bool>,
+}
+
+/// The spans that were read in one region, and the replica's state before the first read.
+struct ReplicaReads {
+    route: Route,
+    replica: FollowerProgress,
+    spans: Vec<wire::KeyRange>,
+}
+
+/// What the running statement has read, and what it has to lock.
+#[derive(Default)]
+pub(crate) struct SpeculationLog {
+    reads: BTreeMap<RegionId, ReplicaReads>,
+    read_bytes: usize,
+    /// The locks, in the order of their requests.
+    pub(super) locks: Vec<DeferredLock>,
+    label: Bytes,
+    /// Whether the statement has asked for a fresh snapshot after a lock.
+    pub(super) reads_follow_locks: bool,
+    /// Set by any failure, because a caller might ignore the error.
+    has_failed: bool,
+}
+
+impl State {
+    /// Ends a running speculation with an error, before an operation that it cannot defer.
+    pub(super) fn forbid_speculation(&mut self) -> Result<(), Error> {
+        let Some(log) = &mut self.speculation else { return Ok(()) };
+        log.has_failed = true;
+        Err(misspeculation())
+    }
+}
+
+/// The speculative run of one statement. Its results count only if [`Speculation::validate`] returns true; otherwise
+/// the caller must call [`Speculation::undo`] or abort the transaction.
+pub struct Speculation {
+    txn: Txn,
+    statement: u64,
+    savepoint: Savepoint,
+}
+
+impl Speculation {
+    /// Undoes the statement's writes and locks. An error ends the transaction.
+    pub async fn undo(self) -> Result<(), Error> {
+        self.txn.inner.state.lock().speculation = None;
+        self.txn.client().speculation_history().record_outcome(self.statement, false);
+        self.txn.roll_back_to(&self.savepoint).await
+    }
+}
+
+impl Drop for Speculation {
+    fn drop(&mut self) {
+        self.txn.inner.state.lock().speculation = None;
+    }
+}
+
+impl super::Client {
+    /// Returns whether a statement should speculate on this run. `statement` is a hash by which its failures are
+    /// remembered, and `key` lies in its table.
+    pub fn should_speculate(&self, statement: u64, key: &[u8]) -> bool {
+        let (route, store) = (self.inner.regions.read().locate(key), self.inner.rpc.local_store());
+        route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
+            && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
+            && self.speculation_history().admits(statement)
+    }
+}
+
+impl Txn {
+    /// Makes the handles from [`Txn::at_fresh_snapshot`] speculate, until the result is dropped. Only for READ
+    /// COMMITTED. Returns `None` if the transaction has stored writes, which this node's replicas may lack.
+    pub fn speculate(&self, statement: u64) -> Option<Speculation> {
+        let (savepoint, mut state) = (self.savepoint(), self.state().ok()?);
+        if self.is_historical() || state.spill_state.is_some() || state.has_loaded || state.speculation.is_some() {
+            return None;
+        }
+        state.speculation = Some(Box::default());
+        Some(Speculation { txn: self.clone(), statement, savepoint })
+    }
+
+    /// Returns whether this handle reads speculatively, and defers its row locks.
+    pub fn is_speculating(&self) -> bool {
+        self.read_ts_taken() == Some(NEWEST_TS)
+    }
+
+    /// Runs `change` on the log. If it returns `None`, the speculation fails.
+    fn with_log<T>(&self, change: impl FnOnce(&mut SpeculationLog) -> Option<T>) -> Result<T, Error> {
+        let mut state = self.state()?;
+        let log = state.speculation.as_mut().filter(|log| !log.has_failed).ok_or_else(misspeculation)?;
+        let result = change(log);
+        log.has_failed = result.is_none();
+        result.ok_or_else(misspeculation)
+    }
+
+    /// Defers the locks of `keys` on a speculating handle. With `assumed_row`, the speculation is valid only if each key
+    /// has a committed row (`true`) or has none (`false`). It stays valid if another transaction updates that row.
+    pub fn defer_locks(&self, keys: &[Bytes], lock: &RowLock, assumed_row: Option<bool>) -> Result<(), Error> {
+        // The rows of system tables are queues, whose users rely on waiting.
+        let is_user_key = |key: &Bytes| split_prefix(key).is_some_and(|(_, table, ..)| table >= FIRST_USER_TABLE);
+        self.with_log(|log| {
+            let RowLock { mode, absent, .. } = *lock;
+            log.locks.extend(keys.iter().map(|key| DeferredLock { key: key.clone(), mode, absent, assumed_row }));
+            log.label.clone_from(&lock.label);
+            (log.locks.len() <= MAX_KEYS && keys.iter().all(is_user_key)).then_some(())
+        })
+    }
+
+    /// Reads the committed rows of the sorted `keys`, and defers their locks.
+    pub(super) async fn lock_speculatively(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
+        let pairs = self.read_client().read_many(keys.to_vec(), self.point_read_options(NEWEST_TS)).await?;
+        let existing_keys = Vec::from_iter(pairs.iter().map(|pair| pair.key.clone()));
+        self.defer_locks(if lock.absent { keys } else { &existing_keys }, lock, None)?;
+        let value = |key| existing_keys.binary_search(key).ok().map(|at| pairs[at].value.clone());
+        Ok(keys.iter().map(|key| LockedRow { value: value(key), ..LockedRow::default() }).collect())
+    }
+
+    fn replica_progress(&self, route: &Route) -> Option<FollowerProgress> {
+        let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
+        self.client().inner.rpc.follower_progress(&target)
+    }
+
+    /// Sends a read by keys or spans to this node's replica, and records it. Fails if it meets a lock.
+    pub(super) async fn read_speculatively(
+        &self,
+        route: &Route,
+        body: Body,
+        deadline: Deadline,
+    ) -> Result<Reply, Error> {
+        let (client, progress) = (self.client(), self.replica_progress(route));
+        let (pushed_index, commits) = {
+            let history = client.speculation_history();
+            (history.pushed_index(route.region.id).unwrap_or_default(), history.commits())
+        };
+        let index = self.with_log(|log| {
+            let progress = progress?;
+            let replica =
+                FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
+            let new = || ReplicaReads { route: route.clone(), replica, spans: Vec::new() };
+            let reads = log.reads.entry(route.region.id).or_insert_with(new);
+            reads.replica.reads += progress.reads;
+            (reads.replica.epoch == replica.epoch).then_some(LogIndex(reads.replica.applied_index))
+        })?;
+        let reply = client.read_at_index(route, index, body.clone(), commits, deadline).await;
+        self.with_log(|log| {
+            let (spans, bytes) = spans_read(body, reply.as_ref()?.response.body.as_ref()?)?;
+            log.reads.get_mut(&route.region.id)?.spans.extend(spans);
+            log.read_bytes += bytes;
+            let span_count: usize = log.reads.values().map(|reads| reads.spans.len()).sum();
+            reply.filter(|_| span_count <= MAX_KEYS && log.read_bytes <= MAX_READ_BYTES)
+        })
+    }
+}
+
+/// Returns the spans on which the response to a read depends, and the bytes of its rows.
+fn spans_read(request: Body, response: &kv_response::Body) -> Option<(Vec<wire::KeyRange>, usize)> {
+    match (request, response) {
+        (Body::Get(request), kv_response::Body::Get(response)) => {
+            let span = |key: &Bytes| (&KeyRange::new(key.clone(), codec::behind_versions(key))).into();
+            Some((request.keys.iter().map(span).collect(), response.pairs.iter().map(|pair| pair.value.len()).sum()))
+        }
+        (Body::ScanSpans(mut request), kv_response::Body::ScanSpans(response)) => {
+            request.spans.truncate(response.pages.len());
+            for (span, page) in request.spans.iter_mut().zip(&response.pages).filter(|(_, page)| page.more) {
+                *(if request.reverse { &mut span.start_key } else { &mut span.end_key }) = page.resume_key.clone();
+            }
+            Some((request.spans, response.rows.len()))
+        }
+        _ => None,
+    }
+}

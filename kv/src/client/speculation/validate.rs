@@ -1,0 +1,142 @@
+//! The round trip that ends a speculative statement: one request to each store that leads a region of it.
+
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+use bytes::Bytes;
+use futures::future::{OptionFuture, join, join_all};
+use proto::{
+    RegionId, StoreId, Term,
+    wire::{
+        FollowerProgress, LockRowsResponse, RegionLocks, RegionReads, RowLockMode, SpeculationRequest,
+        kv_request::Body, kv_response,
+    },
+};
+
+use super::{DeferredLock, Speculation, SpeculationLog};
+use crate::{
+    Instant,
+    client::{OnLocked, Route, RowLock, backoff::timeout_after, read::snapshot::LazyReadTs, route::AttemptOutcome},
+    planted::Planted,
+    row_locks::{LockScope, comes_with_lease},
+};
+
+/// The sorted keys of one region that get the same kind of lock.
+struct LockGroup {
+    route: Route,
+    lock: RowLock,
+    keys: Vec<Bytes>,
+}
+
+/// Returns the strongest lock of each key, grouped by mode and by whether the key may be absent. Returns `None` if no
+/// single mode serves a key.
+fn strongest_locks(locks: &[DeferredLock]) -> Option<BTreeMap<(RowLockMode, bool), Vec<Bytes>>> {
+    let (mut by_key, mut groups) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    for lock in locks {
+        let (mode, absent) = by_key.entry(&lock.key).or_insert((lock.mode, lock.absent));
+        // A probe waits for all writers of the row, and KEY SHARE does not.
+        if (lock.mode.min(*mode), lock.mode.max(*mode)) == (RowLockMode::Probe, RowLockMode::KeyShare) {
+            return None;
+        }
+        (*mode, *absent) = (lock.mode.max(*mode), lock.absent || *absent);
+    }
+    by_key.into_iter().for_each(|(key, kind)| groups.entry(kind).or_default().push(key.clone()));
+    Some(groups)
+}
+
+impl Speculation {
+    /// Takes the statement's locks, and returns whether its reads were current. Never waits for a row lock.
+    ///
+    /// `is_whole_txn` tells that the statement is all of its transaction. The lower bound of the commit timestamp is
+    /// then fetched in the same round trip. It is above every version that the statement has read.
+    pub async fn validate(&self, is_whole_txn: bool) -> bool {
+        let (inner, client) = (&self.txn.inner, self.txn.client());
+        let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
+        let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
+        let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
+        if let Some(Ok(floor)) = floor {
+            inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
+            inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
+        }
+        client.speculation_history().record_outcome(self.statement, true);
+        true
+    }
+
+    async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
+        let (client, mut groups) = (self.txn.client(), Vec::new());
+        for ((mode, absent), keys) in strongest_locks(&log.locks)? {
+            let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.label.clone() };
+            for (route, keys) in client.group(keys, |key| key, client.deadline()).await.ok()? {
+                // The lock of a row must be granted in the same request that validates the read of it.
+                let read_route = log.reads.get(&route.region.id).map(|reads| reads.route.clone());
+                groups.push(LockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
+            }
+        }
+        if !groups.is_empty() {
+            self.txn.keep_alive();
+        }
+        let store_count = self.ask_stores(log, &groups).await?;
+        let is_as_assumed = |lock: &DeferredLock| {
+            lock.assumed_row.is_none() || lock.assumed_row == self.txn.locked_key_has_row(&lock.key)
+        };
+        if !log.locks.iter().all(is_as_assumed) {
+            return None;
+        }
+        if log.reads_follow_locks && store_count > 1 && !client.has_planted_bug(Planted::ValidateBeforeLocks) {
+            self.ask_stores(log, &[]).await?;
+        }
+        Some(())
+    }
+
+    /// Sends `groups` and all reads to their leaders at once. Returns the number of stores, if all have agreed.
+    async fn ask_stores(&self, log: &SpeculationLog, groups: &[LockGroup]) -> Option<usize> {
+        let routes = log.reads.values().map(|reads| &reads.route).chain(groups.iter().map(|group| &group.route));
+        let stores = BTreeMap::from_iter(routes.map(|route| (route.store, route)));
+        let requests = Vec::from_iter(stores.values().map(|route| self.ask_store(log, groups, route)));
+        join_all(requests).await.iter().all(Option::is_some).then_some(stores.len())
+    }
+
+    async fn ask_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
+        let groups = Vec::from_iter(groups.iter().filter(|group| group.route.store == route.store));
+        let (client, body) = (self.txn.client(), Body::Speculation(self.request(log, &groups, route.store)?));
+        // Any store answers this request, so the answer must not count as that of a leader.
+        let (route, sent_at) = (Route { known_leader: true, ..route.clone() }, client.inner.clock.now());
+        let AttemptOutcome::Answer(reply) = client.send_once(&route, body, timeout_after(0), client.deadline()).await
+        else {
+            return None;
+        };
+        let kv_response::Body::Speculation(response) = reply.response.body? else { return None };
+        if response.locks.is_empty() {
+            let mut state = self.txn.state().ok()?;
+            groups.iter().flat_map(|group| &group.keys).for_each(|key| state.locks.cancel_request(key));
+        }
+        if !response.are_reads_current || response.locks.len() != groups.len() {
+            return None;
+        }
+        groups.iter().zip(response.locks).try_for_each(|(group, grant)| self.record_grant(group, grant, sent_at))
+    }
+
+    fn request(&self, log: &SpeculationLog, groups: &[&LockGroup], store: StoreId) -> Option<SpeculationRequest> {
+        let mut request = SpeculationRequest { reads_follow_locks: log.reads_follow_locks, ..Default::default() };
+        for reads in log.reads.values().filter(|reads| reads.route.store == store) {
+            let progress = self.txn.replica_progress(&reads.route)?;
+            let replica =
+                FollowerProgress { term: progress.term, reads: reads.replica.reads + progress.reads, ..reads.replica };
+            request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
+        }
+        for LockGroup { route, lock, keys } in groups {
+            self.txn.state().ok()?.locks.record_request(keys, lock.mode, store);
+            let (region_id, epoch) = (route.region.id.0, Some(route.region.epoch.into()));
+            request.locks.push(RegionLocks { region_id, epoch, request: Some(self.txn.request(keys, lock, 0).ok()?) });
+        }
+        Some(request)
+    }
+
+    fn record_grant(&self, group: &LockGroup, grant: LockRowsResponse, sent_at: Instant) -> Option<()> {
+        if grant.rows.len() != group.keys.len() || grant.rows.iter().any(|row| row.skipped) {
+            return None;
+        }
+        let scope = LockScope { region: RegionId(grant.region_id), term: Term(grant.term) };
+        let lease_start = comes_with_lease(group.lock.mode).then_some(sent_at);
+        self.txn.on_locks_granted(&group.keys, scope, &group.lock, lease_start, grant.rows).ok().map(drop)
+    }
+}

@@ -1,0 +1,160 @@
+//! The leader's half of a speculative statement (`client/speculation`): takes its row locks, and validates its reads.
+//!
+//! ```text
+//!   a row is busy, or a read is stale? refuse ─► take the locks ─► still the leader? ─► were the spans written since?
+//! ```
+//!
+//! The caller names the log index that its replica had applied. So the leader reads no span again: it looks at the
+//! writes in flight, and then at those that it has applied since that index. A write enters the second list before it
+//! leaves the first. The first step only spares the caller the release of locks.
+
+mod recent_writes;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use proto::{
+    KeyRange, LogIndex, PD_REGION, RegionId, StoreId, Timestamp,
+    wire::{
+        FollowerProgress, LockRowsResponse, RegionEpoch, RegionError, RegionLocks, RegionReads, SpeculationRequest,
+        SpeculationResponse, kv_response::Body,
+    },
+};
+use raftstore::{RegionSnapshot, Target};
+
+pub(super) use self::recent_writes::RecentWrites;
+use self::recent_writes::WriteKeys;
+use super::{MAX_BARRIER_REGIONS, RequestContext, caches::Caches, read::reply};
+use crate::{Instant, RegionStore, Reply, planted::Planted, row_locks::LockScope};
+
+/// After a prewrite that took this long, the leader sends its commit index to the caller's replica at once. On a faster
+/// network that message costs more than the speculations that it would save.
+const SLOW_PREWRITE: Duration = Duration::from_millis(20);
+
+/// Adds a write to the store's [`RecentWrites`] when it is dropped. That must happen after the outcome of the proposal
+/// is known, and before its in-memory locks and latches are released.
+pub(super) struct RecentWriteGuard {
+    store: Arc<dyn RegionStore>,
+    caches: Arc<Caches>,
+    target: Target,
+    keys: Option<WriteKeys>,
+}
+
+impl Drop for RecentWriteGuard {
+    fn drop(&mut self) {
+        let (mut writes, region) = (self.caches.recent_writes.lock(), self.target.region);
+        match (self.keys.take(), self.store.applied(&self.target)) {
+            (Some(keys), Some((view, index))) if Some(view.term) == self.target.term => {
+                writes.record(region, view.term, index, keys);
+            }
+            _ => writes.record_unlisted(region),
+        }
+    }
+}
+
+/// The spans that a statement has read in one region, and the state of the replica that it has read.
+struct ReadSet<'a> {
+    context: RequestContext<'a>,
+    replica: FollowerProgress,
+    spans: Vec<KeyRange>,
+}
+
+impl<'a> RequestContext<'a> {
+    /// Returns the guard of a write of the sorted `keys`, or with `None` of any keys.
+    pub(super) fn recent_write(&self, snapshot: &RegionSnapshot, keys: Option<&[Bytes]>) -> RecentWriteGuard {
+        RecentWriteGuard {
+            store: Arc::clone(&self.inner.store),
+            caches: Arc::clone(&self.inner.caches),
+            target: Target { term: Some(snapshot.term), ..self.target },
+            keys: keys.and_then(WriteKeys::new),
+        }
+    }
+
+    /// Lets the replica on `caller` apply a slow prewrite before the session's next statement. Returns the index that
+    /// it will reach, or 0 if nothing was sent.
+    pub(super) fn push_commit_index(&self, caller: StoreId, began: Instant) -> u64 {
+        let is_slow = self.inner.clock.now().since(began) >= SLOW_PREWRITE;
+        match is_slow.then(|| self.inner.store.applied(&self.target)).flatten() {
+            Some((view, index)) if view.peer.store != caller && view.region.peer_on(caller).is_some() => {
+                self.inner.store.send_commit_index(caller, vec![self.target.region]);
+                index.0
+            }
+            _ => 0,
+        }
+    }
+
+    pub(super) async fn validate_speculation(
+        &self,
+        caller: StoreId,
+        request: SpeculationRequest,
+    ) -> Result<Reply, RegionError> {
+        Ok(reply(Body::Speculation(self.lock_and_validate(caller, request).await.unwrap_or_default())))
+    }
+
+    /// Returns `None` if the request is refused before it has taken a lock.
+    async fn lock_and_validate(&self, caller: StoreId, request: SpeculationRequest) -> Option<SpeculationResponse> {
+        let SpeculationRequest { locks, reads, reads_follow_locks } = request;
+        let reads: Vec<ReadSet<'_>> = reads.into_iter().map(|reads| self.read_set(reads)).collect::<Option<_>>()?;
+        if reads.len().max(locks.len()) > MAX_BARRIER_REGIONS
+            || !reads.iter().all(ReadSet::is_current)
+            || !locks.iter().all(|locks| self.are_rows_free(locks) == Some(true))
+        {
+            return None;
+        }
+        // The caller's term is from before the locks, so it cannot confirm a hibernating leader after them.
+        let witness = (!reads_follow_locks).then_some(caller);
+        let validate = || join_all(Vec::from_iter(reads.iter().map(|reads| reads.validate(witness))));
+        let grants = join_all(Vec::from_iter(locks.into_iter().map(|locks| self.lock_region_rows(locks))));
+        // The first validation only wakes regions while the locks are taken.
+        let (grants, _) = join(grants, validate()).await;
+        let locks = grants.into_iter().map(Option::unwrap_or_default).collect();
+        Some(SpeculationResponse { locks, are_reads_current: !validate().await.contains(&false) })
+    }
+
+    fn in_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
+        let target = Target { region: RegionId(region), epoch: epoch?.into(), term: None };
+        (target.region != PD_REGION).then_some(RequestContext { target, ..*self })
+    }
+
+    fn read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<ReadSet<'a>> {
+        let (replica, spans) = (replica?, spans.into_iter().map(KeyRange::from).collect());
+        Some(ReadSet { context: self.in_region(replica.region_id, replica.epoch)?, replica, spans })
+    }
+
+    fn are_rows_free(&self, locks: &RegionLocks) -> Option<bool> {
+        let (view, _) = self.inner.store.applied(&self.in_region(locks.region_id, locks.epoch)?.target)?;
+        let (request, scope) = (locks.request.as_ref()?, LockScope { region: view.region.id, term: view.term });
+        let blocker = |key| self.inner.row_locks.blocker(key, Timestamp(request.start_ts), request.mode(), scope);
+        Some(request.keys.iter().all(|key| blocker(key).is_none()))
+    }
+
+    /// Locks rows, and leaves out their values, which the caller already has.
+    async fn lock_region_rows(&self, locks: RegionLocks) -> Option<LockRowsResponse> {
+        let reply = self.in_region(locks.region_id, locks.epoch)?.lock_rows(locks.request?).await.ok()?;
+        let Body::LockRows(mut response) = reply.response.body? else { return None };
+        response.rows.iter_mut().for_each(|row| row.value = Bytes::new());
+        Some(response)
+    }
+}
+
+impl ReadSet<'_> {
+    /// Returns whether this store is the leader, and the reads are current. `witness` may confirm a hibernating leader.
+    async fn validate(&self, witness: Option<StoreId>) -> bool {
+        let RequestContext { inner, target, .. } = &self.context;
+        let is_leader = inner.store.leased(target).is_some()
+            || witness.is_some_and(|witness| inner.is_confirmed_by(witness, &self.replica, target))
+            || self.context.snapshot().await.is_ok();
+        is_leader && self.is_current()
+    }
+
+    fn is_current(&self) -> bool {
+        let (RequestContext { inner, target, .. }, index) = (&self.context, LogIndex(self.replica.applied_index));
+        let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());
+        let Some((view, applied)) = inner.store.applied(target) else { return false };
+        let is_unchanged = applied <= index
+            || inner.caches.recent_writes.lock().is_unchanged(target.region, view.term, index, &self.spans)
+            || inner.planted_bug.has(Planted::IgnoreRecentWrites);
+        is_idle && is_unchanged && view.term.0 == self.replica.term
+    }
+}

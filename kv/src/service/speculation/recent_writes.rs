@@ -1,0 +1,128 @@
+//! The keys that a store has recently prewritten as a leader, by their position in the Raft log. Pure logic, without I/O.
+//!
+//! Commits and rollbacks of locks are not listed. A reader that has missed one has either missed its prewrite too, or
+//! has met the lock.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use proto::{KeyRange, LogIndex, RegionId, Term};
+
+/// The memory of the list in bytes, about: the keys of the last few thousand short transactions.
+const MAX_BYTES: usize = 512 << 10;
+/// A write whose keys take more memory than this is not listed.
+const MAX_WRITE_BYTES: usize = MAX_BYTES / 16;
+
+/// The sorted keys of one write. They are copies, so that they do not keep their request in memory.
+pub(in crate::service) struct WriteKeys(Vec<Bytes>);
+
+fn memory_bytes(keys: &[Bytes]) -> usize {
+    size_of::<Write>() + keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
+}
+
+impl WriteKeys {
+    /// Copies sorted keys. Returns `None` if they are too many.
+    pub(in crate::service) fn new(keys: &[Bytes]) -> Option<Self> {
+        let mut copy = (memory_bytes(keys) <= MAX_WRITE_BYTES).then(|| Bytes::from(keys.concat()))?;
+        Some(WriteKeys(keys.iter().map(|key| copy.split_to(key.len())).collect()))
+    }
+
+    fn overlaps(&self, span: &KeyRange) -> bool {
+        self.0.get(self.0.partition_point(|key| *key < span.start)).is_some_and(|key| span.contains(key))
+    }
+}
+
+struct Write {
+    region: RegionId,
+    /// An index at or after that of the write's log entry.
+    index: LogIndex,
+    keys: WriteKeys,
+}
+
+/// The part of a region's log whose writes are all listed: the entries of `term` after `start`. None lies after `end`.
+struct Coverage {
+    term: Term,
+    start: LogIndex,
+    end: LogIndex,
+}
+
+/// A store's recent writes, oldest first.
+#[derive(Default)]
+pub(in crate::service) struct RecentWrites {
+    writes: VecDeque<Write>,
+    bytes: usize,
+    regions: BTreeMap<RegionId, Coverage>,
+}
+
+impl RecentWrites {
+    /// Lists a write that was proposed in `term`. `index` is the region's applied index after the write's end.
+    pub(super) fn record(&mut self, region: RegionId, term: Term, index: LogIndex, keys: WriteKeys) {
+        let start = self.regions.get(&region).filter(|known| known.term == term).map_or(index, |known| known.start);
+        self.regions.insert(region, Coverage { term, start, end: index });
+        self.bytes += memory_bytes(&keys.0);
+        self.writes.push_back(Write { region, index, keys });
+        while self.bytes > MAX_BYTES
+            && let Some(Write { region, index, keys }) = self.writes.pop_front()
+        {
+            self.bytes -= memory_bytes(&keys.0);
+            match self.regions.get_mut(&region) {
+                Some(coverage) if index < coverage.end => coverage.start = coverage.start.max(index),
+                _ => self.record_unlisted(region),
+            }
+        }
+    }
+
+    /// Records that any key of the region may have been written up to now.
+    pub(super) fn record_unlisted(&mut self, region: RegionId) {
+        self.regions.remove(&region);
+    }
+
+    /// Returns whether it is certain that no write after `index` has a key in `spans`. This store leads in `term`.
+    pub(super) fn is_unchanged(&self, region: RegionId, term: Term, index: LogIndex, spans: &[KeyRange]) -> bool {
+        let Some(coverage) = self.regions.get(&region).filter(|known| known.term == term && known.start <= index)
+        else {
+            return false;
+        };
+        let writes = self.writes.iter().rev().filter(|write| write.region == region);
+        let mut later_writes = writes.take_while(|write| write.index > index);
+        coverage.end <= index || !later_writes.any(|write| spans.iter().any(|span| write.keys.overlaps(span)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(writes: &mut RecentWrites, region: u64, term: u64, index: u64, key: &'static str) {
+        writes.record(RegionId(region), Term(term), LogIndex(index), WriteKeys::new(&[key.into()]).unwrap());
+    }
+
+    fn is_unchanged(writes: &RecentWrites, term: u64, index: u64) -> bool {
+        writes.is_unchanged(RegionId(2), Term(term), LogIndex(index), &[KeyRange::new("b", "d")])
+    }
+
+    #[test]
+    fn only_later_writes_within_the_spans_count() {
+        let mut writes = RecentWrites::default();
+        for (region, index, key) in [(2, 10, "a"), (2, 11, "b"), (3, 50, "c"), (2, 12, "a"), (2, 13, "d")] {
+            record(&mut writes, region, 1, index, key);
+        }
+        assert_eq!([10, 11, 13].map(|index| is_unchanged(&writes, 1, index)), [false, true, true]);
+    }
+
+    #[test]
+    fn gaps_in_the_list_count_as_changes() {
+        let mut writes = RecentWrites::default();
+        record(&mut writes, 2, 1, 10, "a");
+        assert!(is_unchanged(&writes, 1, 10) && !is_unchanged(&writes, 1, 9) && !is_unchanged(&writes, 3, 10));
+        record(&mut writes, 2, 3, 20, "a");
+        assert!(!is_unchanged(&writes, 3, 10), "another store has led in between");
+        writes.record_unlisted(RegionId(2));
+        record(&mut writes, 2, 3, 30, "a");
+        assert!(!is_unchanged(&writes, 3, 20));
+        (31..100_000).for_each(|index| record(&mut writes, 2, 3, index, "a"));
+        assert!(!is_unchanged(&writes, 3, 30) && is_unchanged(&writes, 3, 99_000));
+        (0..100_000).for_each(|index| record(&mut writes, 3, 1, index, "a"));
+        assert!(writes.bytes <= MAX_BYTES && writes.regions.len() == 1);
+    }
+}

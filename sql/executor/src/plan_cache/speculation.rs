@@ -1,0 +1,56 @@
+//! Decides whether a plan runs speculatively ([`kv::Speculation`]). It must be short, and a run that is undone must
+//! leave no trace.
+
+use catalog::{CatalogSnapshot, table_locks::Mode};
+use pg::WriteKind;
+use planner::plan::{ModifyTable, NodeKind};
+use table::write::speculation;
+
+use super::{CachedPlan, CachedQuery};
+
+/// A statement that is expected to write more rows than this does not speculate.
+const MAX_WRITTEN_ROWS: f64 = 256.0;
+
+impl CachedPlan {
+    /// Returns the statement's hash if this plan of `query`, which writes or locks rows, should speculate on this run.
+    pub fn admit_speculation(
+        &self,
+        query: &CachedQuery,
+        catalog: &CatalogSnapshot,
+        client: &kv::Client,
+    ) -> Option<u64> {
+        let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
+        let uses_session =
+            |name| pg::overrides::is_sessions(name) && name != "current_setting" || name == pg::CURRENT_OF;
+        if !speculation::needs_other_nodes(client, tables()) || query.statement().functions().any(uses_session) {
+            return None;
+        }
+        let mut needs_reads = !self.scanned.is_empty() || !self.plan.ctes.is_empty();
+        for node in self.plan.nodes() {
+            match &*node.kind {
+                NodeKind::SystemScan(_) | NodeKind::Columnar(_) => return None,
+                NodeKind::ModifyTable(write) if !may_speculate(write, catalog) => return None,
+                NodeKind::ModifyTable(write) => {
+                    needs_reads |= write.on_conflict.is_some()
+                        || write.relation.tables().any(|table| speculation::insert_needs_reads(table, catalog));
+                }
+                _ => {}
+            }
+        }
+        let shape = (query.write_kind.map(|kind: WriteKind| kind as u8), self.plan.node_count, self.plan.columns.len());
+        speculation::admit(client, tables().next().filter(|_| needs_reads)?, shape)
+    }
+}
+
+/// Returns whether a write is short, and neither it nor its foreign keys' actions run a user's code.
+fn may_speculate(write: &ModifyTable, catalog: &CatalogSnapshot) -> bool {
+    let runs_code = |(id, mode): (u32, Mode)| {
+        let needs_session = catalog.by_id(id).is_none_or(|table| table.family.callable.has_session_expression());
+        mode == Mode::RowExclusive && (needs_session || catalog.has_triggers(id) || catalog.has_rules(id))
+    };
+    let mut action_tables = write.relation.tables().flat_map(|table| catalog.reached_from(table.id));
+    write.input.estimate.rows <= MAX_WRITTEN_ROWS
+        && write.relation.table.is_some()
+        && !write.effects.has_triggers
+        && !(write.effects.queues_events && action_tables.any(runs_code))
+}

@@ -1,0 +1,70 @@
+//! Runs a short write speculatively ([`kv::Speculation`]), and removes its traces from the session if that fails.
+
+use std::sync::Arc;
+
+use catalog::error::SqlResult;
+use table::write::recorder::ChangeRecorder;
+
+use super::{query_portal::BoundPlan, run::may_come_from_stale_row};
+use crate::{
+    plan::PlanKind,
+    session::{
+        Session,
+        protocol::portal::{Portal, RunningStatement},
+    },
+};
+
+impl Session {
+    /// Returns the statement's hash if it should speculate on this run.
+    pub(super) fn admit_speculation(&mut self, portal: &Portal, bound: &BoundPlan, single: bool) -> Option<u64> {
+        let open = self.transaction.as_open_mut().filter(|_| portal.plan.writes && portal.cursor.is_none())?;
+        if open.isolation.keeps_snapshot() || open.pending.is_some() {
+            return None;
+        }
+        let (catalog, client) = (self.snapshot(), self.gateway.client());
+        match (&portal.plan.kind, portal.plan.queries()) {
+            (PlanKind::Key(plan), _) => plan.admit_speculation(single, portal.plan.checks_keys(), &catalog, client),
+            (_, [query]) if (query.writes || !portal.is_paged) && self.transaction.is_repeatable(portal) => {
+                bound.plan.as_ref()?.admit_speculation(query, &catalog, client)
+            }
+            _ => None,
+        }
+    }
+
+    /// Runs a statement to its end. Returns `None` if it has to run again without speculation.
+    pub(super) async fn speculate(
+        &mut self,
+        hash: u64,
+        portal: &mut Portal,
+        bound: BoundPlan,
+        single: bool,
+    ) -> SqlResult<Option<RunningStatement>> {
+        self.transaction().begin_without_snapshot()?;
+        let txn = self.transaction().locking_txn().await?;
+        let Some(speculation) = txn.speculate(hash) else { return Ok(None) };
+        let (checkpoint, deferred) = (self.checkpoint(), self.open_transaction(false)?.deferred.lock().place());
+        let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
+        let (counters, depth) = (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
+        counters.begin_subtransaction(depth + 1);
+        let draws = self.backend.sequences.speculate();
+        // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
+        match self.start_plan(portal, bound, single, true).await {
+            Ok(running) if !running.is_reading() => {
+                if self.guard().run(async { Ok(speculation.validate(single).await) }).await? {
+                    counters.end_subtransactions(depth, true);
+                    return Ok(Some(running));
+                }
+            }
+            Err(error) if !may_come_from_stale_row(&error) => return Err(error),
+            _ => {}
+        }
+        speculation.undo().await?;
+        draws.undo();
+        counters.discard_subtransaction();
+        self.discard_notices(&checkpoint);
+        self.transaction.nextval_calls = 0;
+        self.open_transaction(false)?.deferred.lock().roll_back_to(&deferred);
+        ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
+        Ok(None)
+    }
+}
