@@ -174,8 +174,9 @@ impl Segment {
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
-        let (mut records, mut rows, mut is_valid) =
-            (Vec::new(), Vec::with_capacity(most_rows), cursor.seek_to_first()?);
+        // A buffer that grows is copied at each doubling. This one is allocated once, and shrunk when it is complete.
+        let mut records = Vec::with_capacity(SEGMENT_BYTES + LARGEST_VALUE_BYTES);
+        let (mut rows, mut is_valid) = (Vec::with_capacity(most_rows), cursor.seek_to_first()?);
         while is_valid {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
