@@ -27,7 +27,7 @@
 //!   committed once all locks are written (async commit, [`txn`]): each leader returns a timestamp above all reads it
 //!   has served, and the highest is the commit timestamp. With more keys, the commit point is the primary lock, which
 //!   is turned into a version at a timestamp from PD. In both cases the other locks are committed in the background. A
-//!   value passes through the Raft log once: the commit copies it from its lock.
+//!   long value passes through the Raft log once: the commit copies it from its lock.
 //! - **Transactions too large for the gateway's memory** spill writes to the stores as locks, in numbered parts, and
 //!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
 //!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit

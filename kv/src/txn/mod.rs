@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   prewrite ──► lock on every key, with the value ── commit ──► version, lock gone
-//!      │               │   ▲ heartbeat prolongs            (value moved, not written again)
+//!      │               │   ▲ heartbeat prolongs            (a long value is moved, not written again)
 //!      │ 1PC           │
 //!      └──► version    └── rollback, or check_txn after the TTL ──► lock gone, at the primary a rollback record
 //! ```
@@ -58,10 +58,10 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// A commit of at least this many keys puts its short values directly into the Raft entry. Normally each replica copies
-/// them from the locks, but that many lookups would stall the store's Raft loop.
-const LARGE_BATCH_KEYS: usize = 64;
-/// The longest value, in bytes, that a commit of many keys puts directly into its Raft entry. Each replica copies
+/// A commit of at least this many keys puts its short values into the Raft entry. Otherwise each replica copies
+/// them from the locks. Each such lookup runs in the store's Raft loop, and costs more than the bytes that it saves.
+const INLINE_VALUES_FROM_KEYS: usize = 4;
+/// The longest value, in bytes, that a commit of several keys puts directly into its Raft entry. Each replica copies
 /// longer values from their locks.
 const SHORT_VALUE_BYTES: usize = 512;
 
@@ -69,7 +69,7 @@ const SHORT_VALUE_BYTES: usize = 512;
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
     let version_key = codec::versioned(key, commit_ts);
     let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
-    if is_long || (lock.kind == WriteKind::Put && keys < LARGE_BATCH_KEYS) {
+    if is_long || (lock.kind == WriteKind::Put && keys < INLINE_VALUES_FROM_KEYS) {
         let header = version::header_of(lock);
         batch.move_value((Cf::Lock, key.clone()), lock.payload_offset(), (Cf::Data, version_key), header);
     } else {
