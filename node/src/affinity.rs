@@ -1,13 +1,12 @@
-//! Finds out which SQL gateway uses a region most, and which other regions its transactions also write. Together this
-//! is the region's *affinity*. This module does no I/O.
+//! Finds out which SQL gateway uses a region most, or that several share it. This is the region's *affinity*. This
+//! module does no I/O.
 //!
-//! PD moves the region's leader near that gateway or those regions (`pd::scheduler::colocate_leader`). Only short
-//! requests count, such as point reads and prewrites. Pushed-down scans do not, because they benefit from running on
-//! many stores.
+//! PD moves the region's leader to that gateway, and gathers shared regions (`pd::scheduler::colocate_leader`). Only
+//! short requests count, such as point reads and prewrites. Pushed-down scans do not, because they benefit from running
+//! on many stores.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use proto::{StoreId, Term, wire::Affinity};
 use raftstore::Instant;
 
@@ -30,40 +29,70 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of SQL gateways whose requests to one region are counted separately. If more gateways use the
 /// region, it is unlikely to have one main user anyway.
 const GATEWAYS: usize = 32;
-/// The number of recent multi-region transactions that a region reports to PD, so that PD can find the regions that
-/// commit together. A transaction is reported as its primary key (as in Percolator).
-const PRIMARIES: usize = 12;
+/// The share of a region's use with which a gateway attracts the leader.
+const ATTRACT_PERCENT: u64 = 66;
+/// The share with which a gateway keeps a leader that is on its node. It is lower, so that a share near either limit
+/// does not move the leader back and forth.
+const KEEP_PERCENT: u64 = 55;
+/// If no gateway has this share of [`EARLY_SECONDS`] × `least_per_s` requests, a region without an affinity counts as
+/// shared at once.
+const SHARED_BELOW_PERCENT: u64 = 50;
 
 /// A short request, such as a point read or a prewrite. These are counted to find the gateway that uses a region most.
-pub struct Request<'a> {
+pub struct Request {
     /// The store on the node whose SQL gateway sent the request; 0 if unknown.
     pub gateway: StoreId,
     /// How many requests this one counts as. That is 1, except that a request for N timestamps counts as N.
     pub count: u64,
-    /// The commit that the request is part of, if any.
-    pub commit: Option<Commit<'a>>,
+    /// The reads that the gateway's own follower replica has served since its last request.
+    pub follower_reads: u32,
+    /// Whether the request is a prewrite.
+    pub is_commit: bool,
 }
 
-/// A prewrite, classified by whether its commit involves other regions.
-pub enum Commit<'a> {
-    /// All keys of the commit are in this region.
-    Here,
-    /// The commit also writes other regions. The field is the key of the transaction's primary lock.
-    Spanning(&'a Bytes),
+/// The use of a region by one gateway, or by all.
+#[derive(Default)]
+struct Usage {
+    requests: u64,
+    /// The requests plus the follower reads.
+    accesses: u64,
+    commits: u64,
+}
+
+impl Usage {
+    fn add(&mut self, request: &Request) {
+        self.requests += request.count;
+        self.accesses += request.count + u64::from(request.follower_reads);
+        self.commits += u64::from(request.is_commit);
+    }
+
+    /// Returns this gateway's share of `total`, in percent.
+    ///
+    /// Requests alone favour the leader's own gateway, because the others read their followers. So the accesses or the
+    /// commits, which do not depend on where the leader is, must confirm the share.
+    fn percent_of(&self, total: &Usage) -> u64 {
+        let percent = |part: u64, whole: u64| part * 100 / whole.max(1);
+        let unbiased = percent(self.accesses, total.accesses).max(percent(self.commits, total.commits));
+        percent(self.requests, total.requests).min(unbiased)
+    }
 }
 
 /// The requests that a region has received in one counting window.
 #[derive(Default)]
 struct CountingWindow {
     since: Option<Instant>,
-    requests: u64,
-    gateways: Vec<(StoreId, u64)>,
-    /// The reads that the gateways' own follower replicas have served.
-    follower_reads: u64,
-    commits: u64,
-    multi_region_commits: u64,
-    /// The primary lock keys of the latest commits that also wrote other regions.
-    primaries: Vec<Bytes>,
+    total: Usage,
+    gateways: Vec<(StoreId, Usage)>,
+}
+
+/// The result of a counting window.
+#[derive(Clone, Copy, PartialEq)]
+enum Finding {
+    /// This gateway attracts the leader.
+    ClearMajority(StoreId),
+    /// This gateway keeps the leader if it has it.
+    NarrowMajority(StoreId),
+    SharedUse,
 }
 
 /// The share of a region's requests that a gateway must send to attract the region's leader.
@@ -85,67 +114,61 @@ pub struct AffinityCounter {
     /// The rule that decides which gateway, if any, counts as the region's main user.
     pub majority: Majority,
     window: CountingWindow,
-    last_affinity: Option<(Instant, Affinity)>,
+    last_finding: Option<(Instant, Finding)>,
     term: Option<Term>,
 }
 
 impl CountingWindow {
-    fn add(&mut self, request: &Request<'_>) {
-        self.requests += request.count;
-        match self.gateways.iter().position(|(gateway, _)| *gateway == request.gateway) {
-            Some(at) => self.gateways[at].1 += request.count,
-            None if self.gateways.len() < GATEWAYS => self.gateways.push((request.gateway, request.count)),
-            None => {}
+    fn add(&mut self, request: &Request) {
+        self.total.add(request);
+        if self.gateways.len() < GATEWAYS && self.gateways.iter().all(|(store, _)| *store != request.gateway) {
+            self.gateways.push((request.gateway, Usage::default()));
         }
-        self.commits += u64::from(request.commit.is_some());
-        if let Some(Commit::Spanning(primary)) = request.commit {
-            // Copy the key, which may be a slice that keeps a large request alive.
-            let (at, primary) = (self.multi_region_commits as usize % PRIMARIES, Bytes::copy_from_slice(primary));
-            match self.primaries.get_mut(at) {
-                Some(old) => *old = primary,
-                None => self.primaries.push(primary),
-            }
-            self.multi_region_commits += 1;
+        if let Some((_, usage)) = self.gateways.iter_mut().find(|(store, _)| *store == request.gateway) {
+            usage.add(request);
         }
     }
 
-    fn affinity(self, majority: Majority) -> Affinity {
-        let leads = |(store, count): &&(StoreId, u64)| match majority {
-            Majority::TwoThirds => count * 3 >= self.requests * 2,
-            Majority::Relative => {
-                self.gateways.iter().all(|(other, other_count)| other == store || count * 3 >= other_count * 4)
+    /// Returns whether the result is clear before the window has its full length or number of requests.
+    fn is_evident(&self, elapsed: Duration, least: u64) -> bool {
+        match &self.gateways[..] {
+            [_] => elapsed >= EARLY_WINDOW && self.total.accesses >= least,
+            gateways => {
+                elapsed >= WINDOW
+                    && self.total.requests >= least
+                    && gateways.iter().all(|(_, usage)| usage.percent_of(&self.total) < SHARED_BELOW_PERCENT)
             }
+        }
+    }
+
+    fn finding(&self, majority: Majority) -> Finding {
+        let Some((store, usage)) = self.gateways.iter().max_by_key(|(_, usage)| usage.requests) else {
+            return Finding::SharedUse;
         };
-        let gateway = self.gateways.iter().find(leads);
-        let mostly_span = self.primaries.len() == PRIMARIES && self.multi_region_commits * 2 >= self.commits;
-        Affinity {
-            gateway_store: gateway.map_or(0, |(store, _)| store.0),
-            primaries: if mostly_span { self.primaries } else { Vec::new() },
+        let is_ahead =
+            self.gateways.iter().all(|(other, rival)| other == store || usage.requests * 3 >= rival.requests * 4);
+        let percent = usage.percent_of(&self.total);
+        match majority {
+            Majority::Relative if is_ahead => Finding::ClearMajority(*store),
+            Majority::TwoThirds if percent >= ATTRACT_PERCENT => Finding::ClearMajority(*store),
+            Majority::TwoThirds if percent >= KEEP_PERCENT => Finding::NarrowMajority(*store),
+            _ => Finding::SharedUse,
         }
     }
 }
 
 impl AffinityCounter {
-    /// Counts reads that a gateway's own follower replica has served. They show that the region's only gateway is busy,
-    /// but win no majority: a gateway that needs the leader gains more from having it near.
-    pub fn add_follower_reads(&mut self, count: u32) {
-        self.window.follower_reads += u64::from(count);
-    }
-
     /// Counts a request to the region. At the end of a counting window with at least `least_per_s` × `WINDOW` requests,
-    /// it decides which SQL gateway uses the region most. Returns `true` if that gateway has changed.
-    pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
+    /// it decides which SQL gateway uses the region most. Returns `true` if the finding has changed.
+    pub fn count(&mut self, now: Instant, request: &Request, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
-        let least = (least_per_s * EARLY_SECONDS).saturating_sub(self.window.follower_reads);
-        let is_evident = elapsed >= EARLY_WINDOW
-            && matches!(self.window.gateways[..], [(_, count)] if count >= least)
-            && self.current(now).is_none();
+        let is_evident = self.current(now).is_none() && self.window.is_evident(elapsed, least_per_s * EARLY_SECONDS);
         // Timestamp requests are exempt: their minimum rate already gives a large sample.
         let is_contested = self.window.gateways.len() > 1 && matches!(self.majority, Majority::TwoThirds);
         let (sampled, longest) =
             if is_contested { (CONTESTED_WINDOW, CONTESTED_WINDOW) } else { (WINDOW, LONGEST_WINDOW) };
-        let has_enough = self.window.requests >= least_per_s * sampled.as_secs();
+        let has_enough = self.window.total.requests >= least_per_s * sampled.as_secs();
         if elapsed > longest {
             self.window = CountingWindow::default();
             return false;
@@ -153,27 +176,28 @@ impl AffinityCounter {
         if !is_evident && (elapsed < WINDOW || !has_enough) {
             return false;
         }
-        let window = std::mem::take(&mut self.window);
-        // Report to PD at once only if a different SQL gateway has become the region's main user. The rest of the
-        // affinity data can wait for the next periodic heartbeat.
-        let (before, affinity) =
-            (self.current(now).map(|current| current.gateway_store), window.affinity(self.majority));
-        let is_news = before != Some(affinity.gateway_store);
-        self.last_affinity = Some((now, affinity));
+        let finding = std::mem::take(&mut self.window).finding(self.majority);
+        let is_news = self.current(now) != Some(finding);
+        self.last_finding = Some((now, finding));
         is_news
     }
 
-    fn current(&self, now: Instant) -> Option<&Affinity> {
-        self.last_affinity.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
+    fn current(&self, now: Instant) -> Option<Finding> {
+        self.last_finding.filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, finding)| finding)
     }
 
-    /// Returns the SQL gateway that uses the region most and a sample of the region's commits, to be reported to PD.
-    /// Counting starts over when the leader's `term` changes, because PD may already have acted on the old counts.
-    pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
+    /// Returns the affinity of the region, which the store `leader` leads, to be reported to PD. Counting starts over
+    /// when the leader's `term` changes, because PD may already have acted on the old counts.
+    pub fn affinity(&mut self, now: Instant, leader: StoreId, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
-            (self.window, self.last_affinity) = Default::default();
+            (self.window, self.last_finding) = Default::default();
         }
-        self.current(now).cloned()
+        let gateway_store = match self.current(now)? {
+            Finding::ClearMajority(store) => store.0,
+            Finding::NarrowMajority(store) if store == leader => store.0,
+            _ => 0,
+        };
+        Some(Affinity { gateway_store })
     }
 }
 
@@ -185,10 +209,13 @@ mod tests {
         Instant(Duration::from_secs(seconds))
     }
 
+    fn request(gateway: u64, count: u64) -> Request {
+        Request { gateway: StoreId(gateway), count, follower_reads: 0, is_commit: false }
+    }
+
     /// Simulates one counting window that starts at second `from`, in which gateway 1 sends `counts[0]` requests,
     /// gateway 2 sends `counts[1]`, and so on. Returns whether the region's main gateway has changed.
     fn window(tally: &mut AffinityCounter, from: u64, counts: &[u64]) -> bool {
-        let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         let senders = Vec::from_iter((1..).zip(counts).filter(|(_, count)| **count > 0));
         senders.iter().for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(*gateway, **count), 10)));
         tally.count(at(from + 3), &request(senders[0].0, 0), 10)
@@ -198,22 +225,19 @@ mod tests {
     fn a_gateway_needs_two_thirds_of_enough_requests() {
         let mut tally = AffinityCounter::default();
         let gateway = |tally: &mut AffinityCounter, second| {
-            tally.affinity(at(second), Term(5)).map(|affinity| affinity.gateway_store)
+            tally.affinity(at(second), StoreId(1), Term(5)).map(|affinity| affinity.gateway_store)
         };
         assert!(!window(&mut tally, 0, &[0, 29]));
         assert_eq!(gateway(&mut tally, 3), None);
-        assert!(
-            tally.count(at(5), &Request { gateway: StoreId(2), count: 1, commit: None }, 10),
-            "a slow region takes longer"
-        );
+        assert!(tally.count(at(5), &request(2, 1), 10), "a slow region takes longer");
         assert!(!window(&mut tally, 6, &[100, 900]), "the same gateway is no news");
         assert!(!window(&mut tally, 9, &[5, 0]));
-        assert!(!tally.count(at(22), &Request { gateway: StoreId(1), count: 25, commit: None }, 10));
+        assert!(!tally.count(at(22), &request(1, 25), 10));
         assert_eq!(gateway(&mut tally, 68), Some(2), "a trickle changes nothing");
         assert_eq!(gateway(&mut tally, 69), None);
         assert!(window(&mut tally, 70, &[400, 600]));
         assert_eq!(gateway(&mut tally, 73), Some(0));
-        assert_eq!(tally.affinity(at(73), Term(7)), None, "another leadership begins anew");
+        assert_eq!(tally.affinity(at(73), StoreId(1), Term(7)), None, "another leadership begins anew");
     }
 
     #[test]
@@ -223,8 +247,8 @@ mod tests {
         for second in (0..21).step_by(3) {
             assert!(!window(&mut tally, second, if second % 2 == 0 { &[50, 10] } else { &[10, 50] }));
         }
-        assert!(tally.count(at(21), &Request { gateway: StoreId(2), count: 30, commit: None }, 10));
-        assert_eq!(tally.affinity(at(21), Term(1)).unwrap().gateway_store, 0, "neither is the main user");
+        assert!(tally.count(at(21), &request(2, 30), 10));
+        assert_eq!(tally.affinity(at(21), StoreId(1), Term(1)).unwrap().gateway_store, 0, "neither is the main user");
     }
 
     #[test]
@@ -232,13 +256,12 @@ mod tests {
         for (counts, gateway) in [([30, 45, 15], 2), ([40, 45, 15], 0)] {
             let mut tally = AffinityCounter { majority: Majority::Relative, ..AffinityCounter::default() };
             assert!(window(&mut tally, 0, &counts));
-            assert_eq!(tally.affinity(at(3), Term(1)).unwrap().gateway_store, gateway);
+            assert_eq!(tally.affinity(at(3), StoreId(1), Term(1)).unwrap().gateway_store, gateway);
         }
     }
 
     #[test]
     fn a_single_busy_gateway_decides_the_first_affinity_early() {
-        let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         for (first, count, is_news) in [(2, 149, true), (2, 148, false), (1, 1000, false)] {
             let mut tally = AffinityCounter::default();
             assert!(!tally.count(at(0), &request(first, 1), 10));
@@ -251,27 +274,33 @@ mod tests {
     }
 
     #[test]
-    fn follower_reads_count_only_for_the_only_gateway() {
-        let request = |gateway| Request { gateway: StoreId(gateway), count: 1, commit: None };
+    fn follower_reads_speed_up_only_a_single_gateway() {
         for (first, is_news) in [(2, true), (1, false)] {
             let mut tally = AffinityCounter::default();
-            assert!(!tally.count(at(0), &request(first), 10));
-            tally.add_follower_reads(1000);
-            assert_eq!(tally.count(at(1), &request(2), 10), is_news);
+            assert!(!tally.count(at(0), &request(first, 1), 10));
+            assert_eq!(tally.count(at(1), &Request { follower_reads: 1000, ..request(2, 1) }, 10), is_news);
         }
     }
 
     #[test]
-    fn primaries_are_reported_when_most_commits_span_regions() {
-        let primary = Bytes::from("a");
-        for (here, reported) in [(20, PRIMARIES), (21, 0)] {
+    fn a_narrow_majority_keeps_a_leader_and_attracts_none() {
+        // The last sample is small, but enough to tell that the region is shared.
+        for (counts, gateway) in [([600, 300, 100], 1), ([300, 600, 100], 0), ([500, 300, 200], 0), ([60, 50, 40], 0)] {
             let mut tally = AffinityCounter::default();
-            let commits = (0..20).map(|_| Commit::Spanning(&primary)).chain((0..here).map(|_| Commit::Here));
-            for commit in commits {
-                tally.count(at(0), &Request { gateway: StoreId(1), count: 1, commit: Some(commit) }, 1);
+            assert!(window(&mut tally, 0, &counts));
+            assert_eq!(tally.affinity(at(3), StoreId(1), Term(1)).unwrap().gateway_store, gateway);
+        }
+    }
+
+    #[test]
+    fn local_reads_win_a_majority_only_for_the_main_writer() {
+        for (is_commit, gateway) in [(true, 0), (false, 1)] {
+            let mut tally = AffinityCounter::default();
+            for remote in [2, 3] {
+                tally.count(at(0), &Request { follower_reads: 900, is_commit, ..request(remote, 100) }, 10);
             }
-            tally.count(at(3), &Request { gateway: StoreId(1), count: 1, commit: None }, 1);
-            assert_eq!(tally.affinity(at(3), Term(1)).unwrap().primaries.len(), reported);
+            assert!(tally.count(at(3), &Request { is_commit: true, ..request(1, 1000) }, 10));
+            assert_eq!(tally.affinity(at(3), StoreId(1), Term(1)).unwrap().gateway_store, gateway);
         }
     }
 }

@@ -18,7 +18,7 @@ use proto::{
 use raftstore::Instant;
 
 use crate::{
-    affinity::{self, AffinityCounter, Commit},
+    affinity::{self, AffinityCounter},
     split_keys::Sample,
 };
 
@@ -94,11 +94,9 @@ pub struct RequestSample {
     sample: Option<Sample>,
     bytes: u64,
     /// The store on the node whose SQL gateway sent the request. Set only for short requests, such as point reads and
-    /// prewrites.
+    /// prewrites, and for those that report follower reads.
     gateway: Option<StoreId>,
-    /// `Some` if the request is a prewrite. The inner value is the key of the transaction's primary lock, and is set
-    /// only if the transaction also writes keys outside this request.
-    prewrite: Option<Option<Bytes>>,
+    is_prewrite: bool,
     /// The reads that the sender's own follower replica has served since its last request.
     follower_reads: u32,
 }
@@ -112,7 +110,7 @@ impl RequestSample {
             sample: Some(Sample { first: key.clone(), last: None }),
             bytes: 0,
             gateway: Some(gateway),
-            prewrite: None,
+            is_prewrite: false,
             follower_reads: 0,
         }
     }
@@ -142,8 +140,8 @@ impl RequestSample {
             // Do not sample the empty start key of an unbounded range, which says nothing about where the load is.
             sample: first.filter(|key| !key.is_empty()).map(|first| Sample { first: first.clone(), last }),
             bytes: if write { request.encoded_len() as u64 } else { 0 },
-            gateway: is_short.then_some(StoreId(header.caller_store)),
-            prewrite: prewrite.map(|r| (r.txn_size > r.mutations.len() as u64).then(|| r.primary.clone())),
+            gateway: (is_short || header.follower_reads > 0).then_some(StoreId(header.caller_store)),
+            is_prewrite: prewrite.is_some(),
             follower_reads: header.follower_reads,
         })
     }
@@ -178,10 +176,13 @@ impl LoadMeter {
         if let Some(sample) = request.sample {
             meter.sample(sample);
         }
-        meter.affinity.add_follower_reads(request.follower_reads);
-        let commit = request.prewrite.as_ref().map(|primary| primary.as_ref().map_or(Commit::Here, Commit::Spanning));
+        let (follower_reads, is_commit) = (request.follower_reads, request.is_prewrite);
         if let Some(gateway) = request.gateway
-            && meter.affinity.count(now, &affinity::Request { gateway, count: 1, commit }, LEAST_REQUESTS_PER_S)
+            && meter.affinity.count(
+                now,
+                &affinity::Request { gateway, count: 1, follower_reads, is_commit },
+                LEAST_REQUESTS_PER_S,
+            )
         {
             self.affinity_changes.lock().insert(request.region);
         }
@@ -214,7 +215,7 @@ impl LoadMeter {
     /// Records that PD has issued `count` timestamps to `gateway`. These counts let the PD role move to the node that
     /// requests the most timestamps.
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
-        let request = affinity::Request { gateway, count: count.into(), commit: None };
+        let request = affinity::Request { gateway, count: count.into(), follower_reads: 0, is_commit: false };
         let mut shard = self.shard(PD_REGION).lock();
         let tally = &mut shard.entry(PD_REGION).or_default().affinity;
         tally.majority = affinity::Majority::Relative;
@@ -230,10 +231,10 @@ impl LoadMeter {
         std::mem::take(&mut self.affinity_changes.lock())
     }
 
-    /// Returns the affinity of a region that this store leads in `term`: which SQL gateway uses the region most, and
-    /// which other regions it commits with. PD places the region's leader accordingly.
-    pub fn affinity(&self, now: Instant, region: RegionId, term: Term) -> Option<Affinity> {
-        self.shard(region).lock().get_mut(&region)?.affinity.affinity(now, term)
+    /// Returns the affinity of a region that this store, `leader`, leads in `term`: which SQL gateway uses the region
+    /// most. PD places the region's leader accordingly.
+    pub fn affinity(&self, now: Instant, region: RegionId, leader: StoreId, term: Term) -> Option<Affinity> {
+        self.shard(region).lock().get_mut(&region)?.affinity.affinity(now, leader, term)
     }
 
     /// A region's load, per second.

@@ -1,5 +1,6 @@
 //! Warms up the caches of a region's next leader, so that the first scan or vector search after a leader transfer is
 //! not slow. The old leader asks the target store to build the column blocks and graphs that it has itself.
+//! In a region that transactions change, it leaves out the blocks that no query has read lately.
 //!
 //! While the warm-up runs, the leader does not start the transfer. PD keeps resending its request, and can still cancel
 //! it. An urgent transfer starts at once, and its target is warmed up afterwards.
@@ -68,7 +69,7 @@ impl WarmUp {
     }
 
     fn is_cached(&self, region: &Region) -> bool {
-        !self.service.blocks_in(&region.range).is_empty() || !self.service.graphs_in(&region.range).is_empty()
+        !self.service.blocks_to_warm(&region.range).is_empty() || !self.service.graphs_in(&region.range).is_empty()
     }
 
     async fn run(&self, region: &Arc<Region>, store: StoreId) -> Result<(), kv::Error> {
@@ -80,7 +81,7 @@ impl WarmUp {
     }
 
     async fn build_blocks(&self, region: &Arc<Region>, store: StoreId) -> Result<(), kv::Error> {
-        let blocks = self.service.blocks_in(&region.range);
+        let blocks = self.service.blocks_to_warm(&region.range);
         if blocks.is_empty() {
             return Ok(());
         }

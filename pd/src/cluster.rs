@@ -31,6 +31,9 @@ pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
 const SLOW_FROM: u32 = 50;
 /// A slow store counts as healthy again below this score. The hysteresis keeps leaders from moving back and forth.
 const WELL_BELOW: u32 = 35;
+/// An overload is over when the store's CPU usage is below this percentage. Spreading the same load over three stores
+/// does not get it that low, so leaders do not return only to overload the store again.
+const OVERLOAD_ENDS_BELOW: u32 = 25;
 /// The maximum number of regions in one response.
 pub const MAX_SCAN: usize = 10_000;
 
@@ -48,6 +51,7 @@ struct StoreHeartbeat {
     slow_score: u32,
     slow: bool,
     cpu_percent: u32,
+    was_overloaded: bool,
     stopping: bool,
     disk_space: DiskRoom,
     damaged: bool,
@@ -243,6 +247,7 @@ impl Cluster {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return ReportOutcome::Malformed };
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
+        let was_overloaded = view.report.as_ref().is_some_and(|report| report.was_overloaded);
         view.report = Some(StoreHeartbeat {
             at_ms: now.monotonic_ms,
             wall_ms,
@@ -253,6 +258,8 @@ impl Cluster {
             slow_score: status.slow_score,
             slow: status.slow_score >= if was_slow { WELL_BELOW } else { SLOW_FROM },
             cpu_percent: status.cpu_percent,
+            was_overloaded: CpuLevel::from_percent(status.cpu_percent) == CpuLevel::Overloaded
+                || (was_overloaded && status.cpu_percent >= OVERLOAD_ENDS_BELOW),
             stopping: status.stopping,
             disk_space: status.room(),
             damaged: status.damaged,
@@ -471,6 +478,11 @@ impl Cluster {
     /// Returns whether this PD has had a recent heartbeat from the store.
     pub fn is_live(&self, now: ClockReading, store: StoreId) -> bool {
         self.stores.get(&store).is_some_and(|view| self.is_connected(now, view))
+    }
+
+    /// Returns whether the store has been [`CpuLevel::Overloaded`], and the load that caused it may still be there.
+    pub fn was_overloaded(&self, store: StoreId) -> bool {
+        self.stores.get(&store).and_then(|view| view.report.as_ref()).is_some_and(|report| report.was_overloaded)
     }
 
     /// Returns the store's state, such as up, down or draining. Returns `None` for an unknown store.

@@ -4,10 +4,12 @@
 //! the full store still looks full.
 
 mod eligibility;
+mod leader_groups;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 pub use eligibility::Eligibility;
+use leader_groups::LeaderGroups;
 use proto::{Region, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
 
 use crate::{
@@ -86,6 +88,7 @@ pub struct SchedulingView<'a> {
     store_stats: BTreeMap<StoreId, StoreStats>,
     /// The stores that each placement policy admits, indexed by policy id.
     eligibilities: Arc<[Eligibility]>,
+    groups: Arc<LeaderGroups>,
     /// The number of splits and merges in progress.
     pub borders: usize,
 }
@@ -150,8 +153,9 @@ impl<'a> SchedulingView<'a> {
             eligibility
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
+        let groups = Arc::new(LeaderGroups::new(cluster, operators, now));
         let mut survey =
-            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, borders: 0 };
+            SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, groups, borders: 0 };
         operators.running().for_each(|op| survey.count(&op.plan));
         survey
     }
@@ -251,27 +255,34 @@ impl<'a> SchedulingView<'a> {
     }
     /// Returns the store that should lead the region, to save network messages.
     ///
-    /// That is the store on the node whose SQL gateway uses the region most. Without such a gateway, the region's
-    /// recent multi-region transactions decide: if one store leads the primary keys of five sixths of them, that store
-    /// is chosen. The sample has only a dozen transactions, so a smaller majority would often arise by chance.
+    /// That is the store on the node whose SQL gateway uses the region most, or else the store of the region's group
+    /// (see `leader_groups`). If the group's store cannot lead the region, it is the one with the lowest id that can.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
-        let affinity = view.affinity.as_ref()?;
-        if affinity.gateway_store != 0 {
-            return Some(StoreId(affinity.gateway_store));
-        }
-        let leader = |key: &bytes::Bytes| Some(self.cluster.region_of(key)?.leader?.store);
-        let leaders = Vec::from_iter(affinity.primaries.iter().filter_map(leader));
-        let leads_most =
-            |store: &&StoreId| leaders.iter().filter(|other| other == store).count() * 6 >= leaders.len() * 5;
-        leaders.iter().find(leads_most).copied()
+        view.gateway().or_else(|| {
+            let group_store = self.groups.store_of(view.id())?;
+            let stores = self.possible_leaders(view).map(|site| site.store);
+            stores.min_by_key(|store| (*store != group_store, *store))
+        })
     }
-    /// Returns whether the `colocate-leader` scheduler wants the region's leader on a particular store, near its
-    /// clients. The balancing schedulers must not move such a leader.
+    fn possible_leaders(&self, view: &RegionView) -> impl Iterator<Item = &StoreStats> {
+        let sites = view.voters().filter_map(move |peer| self.site(peer.store));
+        sites.filter(move |site| site.takes_leaders() && self.may_lead(view, site.store))
+    }
+    /// Returns whether the region has no main gateway, and should be led by `store` together with other regions.
+    pub fn is_grouped_on(&self, view: &RegionView, store: StoreId) -> bool {
+        view.gateway().is_none() && self.home(view) == Some(store)
+    }
+    /// Returns whether the `colocate-leader` scheduler wants the region's leader on its [`Self::home`]. The balancing
+    /// schedulers must not move such a leader.
     pub fn is_bound(&self, view: &RegionView) -> bool {
         let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
-        let holds = match view.is_led_by(home.store) {
-            true => home.cpu != CpuLevel::Overloaded,
-            false => home.cpu == CpuLevel::Spare && home.takes_leaders() && view.is_on(home.store),
+        let is_spare = |site: &StoreStats| site.cpu == CpuLevel::Spare;
+        let holds = match (view.is_led_by(home.store), view.gateway()) {
+            (true, Some(_)) => home.cpu != CpuLevel::Overloaded,
+            (false, Some(_)) => is_spare(home) && home.takes_leaders() && view.is_on(home.store),
+            // Spreading a group costs CPU, so it helps only if another store has some to spare.
+            (true, None) => home.cpu != CpuLevel::Overloaded || !self.possible_leaders(view).any(is_spare),
+            (false, None) => is_spare(home) && !self.cluster.was_overloaded(home.store) && self.groups.may_gather(),
         };
         holds && self.may_lead(view, home.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }

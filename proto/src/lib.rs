@@ -22,7 +22,7 @@
 //! | **Gateway** | the SQL side of a node: sessions and the catalog cache |
 //! | **Operator, step** | a change to a region that PD is executing, and one stage of it |
 //! | **Placement policy, rule** | the number of replicas, the allowed stores and the preferred leaders; a policy with its key ranges |
-//! | **Affinity** | the gateway that uses a region most, or the regions it commits with; attracts the region's leader |
+//! | **Affinity** | the gateway that uses a region most, or that several share it; places the region's leader |
 //! | **Merge: source, target** | one region taken over by its neighbour; the target keeps its id |
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
 //! | **Founder, founding record** | the nodes that made the cluster, and what they agreed on |

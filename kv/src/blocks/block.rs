@@ -217,3 +217,27 @@ impl Block {
         Ok((scan.splice(&[projected, sink.finish()?], &slices)?, rows))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, time::Duration};
+
+    use super::*;
+    use crate::blocks::BlockCache;
+
+    #[test]
+    fn a_block_of_changing_rows_is_warmed_only_while_queries_read_it() {
+        let at = |seconds| raftstore::Instant(Duration::from_secs(seconds));
+        let (range, keys) = (KeyRange::default(), PrefixCompressedKeys::new(0));
+        let (ts, spec) = (Timestamp::ZERO, Bytes::new());
+        let block = Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), statistics: Vec::new() });
+        let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
+        for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {
+            let watch = cache.watch(&block.range);
+            cache.offer(watch, &block, &changed_keys, at(0));
+            assert_eq!(cache.blocks_to_warm(&block.range, at(1)).len(), count);
+        }
+        cache.note_scan(b"a", at(2));
+        assert_eq!([3, 400].map(|second| cache.blocks_to_warm(&block.range, at(second)).len()), [1, 0]);
+    }
+}

@@ -17,6 +17,8 @@ use crate::{codec, mvcc::lock};
 /// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own
 /// blocks before their next use.
 const PROTECTED_FOR: Duration = Duration::from_secs(30);
+/// A block counts as in use for this long after a query has scanned it.
+const IN_USE_FOR: Duration = Duration::from_secs(300);
 /// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
@@ -34,6 +36,8 @@ struct Entry {
     outdated_keys: BTreeSet<Bytes>,
     bytes: usize,
     last_used: Instant,
+    /// When a query last read the block; `None` if it was only built ahead.
+    last_scan: Option<Instant>,
 }
 
 /// A store's cache of column blocks, by their first key. The blocks' key ranges do not overlap.
@@ -136,8 +140,13 @@ impl BlockCache {
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
         }
-        let entry =
-            Entry { block: Arc::clone(block), outdated_keys: BTreeSet::new(), bytes: block.bytes, last_used: now };
+        let entry = Entry {
+            block: Arc::clone(block),
+            outdated_keys: BTreeSet::new(),
+            bytes: block.bytes,
+            last_used: now,
+            last_scan: None,
+        };
         self.bytes += entry.bytes;
         self.entries.insert(block.range.start.clone(), entry);
         changed.iter().chain(&since).for_each(|key| self.mark_outdated(key));
@@ -199,10 +208,29 @@ impl BlockCache {
     }
 
     /// The blocks that overlap `range`, in key order.
-    pub fn blocks_in(&mut self, range: &KeyRange) -> Vec<Arc<Block>> {
+    fn blocks_in(&mut self, range: &KeyRange) -> Vec<Arc<Block>> {
         let first = self.entry_containing(&range.start).map_or(&range.start, |entry| &entry.block.range.start).clone();
         let entries = self.entries.range(first..).take_while(|(start, _)| range.end.is_empty() || **start < range.end);
         entries.map(|(_, entry)| Arc::clone(&entry.block)).collect()
+    }
+
+    /// Records that a query has read the block that contains `key`.
+    pub fn note_scan(&mut self, key: &[u8], now: Instant) {
+        if let Some(entry) = self.entry_containing(key) {
+            entry.last_scan = Some(now);
+        }
+    }
+
+    /// Returns the blocks that the next leader of `range` should build. Loads and ANALYZE build blocks that no query
+    /// may ever read. Once transactions change the range, only blocks that queries use are worth building again.
+    pub fn blocks_to_warm(&mut self, range: &KeyRange, now: Instant) -> Vec<Arc<Block>> {
+        let blocks = self.blocks_in(range);
+        let entries = blocks.iter().filter_map(|block| self.entries.get(&block.range.start));
+        let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty());
+        entries
+            .filter(|entry| is_unchanged || entry.last_scan.is_some_and(|at| now.since(at) < IN_USE_FOR))
+            .map(|entry| Arc::clone(&entry.block))
+            .collect()
     }
 
     /// Drops all blocks that overlap `range`.

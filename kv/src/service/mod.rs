@@ -212,9 +212,9 @@ impl Service {
         self.inner.caches.blocks.lock().bytes()
     }
 
-    /// Returns the key range and the pushed-down scan spec of each cached column block within `range`.
-    pub fn blocks_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
-        let blocks = self.inner.caches.blocks.lock().blocks_in(range);
+    /// Returns the key range and the pushed-down scan spec of each column block that the next leader of `range` needs.
+    pub fn blocks_to_warm(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
+        let blocks = self.inner.caches.blocks.lock().blocks_to_warm(range, self.inner.clock.now());
         blocks.iter().filter_map(|block| Some((block.range.intersect(range)?, block.spec.clone()))).collect()
     }
 

@@ -497,7 +497,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMe
         progress: if leads { progress.collect() } else { vec![] },
         load: if leads { load.load(now, view.region.id) } else { None },
         approximate_keys: size.keys,
-        affinity: if leads { load.affinity(now, view.region.id, view.term) } else { None },
+        affinity: if leads { load.affinity(now, view.region.id, view.peer.store, view.term) } else { None },
         placement: None,
     }
 }

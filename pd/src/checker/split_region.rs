@@ -1,6 +1,6 @@
 //! Splits a region that is too large or too busy. The leader's store chooses the split keys.
 //!
-//! A region is not split by load if PD keeps its leader next to the SQL gateway that uses it most. Both halves would
+//! A region is not split by load while the `colocate-leader` scheduler keeps its leader in place. Both halves would
 //! stay on that same store, so the split would not spread the load.
 
 use proto::PD_REGION;

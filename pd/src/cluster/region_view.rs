@@ -95,7 +95,7 @@ pub struct RegionView {
     pub load: Load,
     /// The previous leader's load, and when the leader changed (monotonic clock, ms).
     pub load_before: (Load, u64),
-    /// Which SQL gateway uses the region most, and which other regions it commits with. PD places the region's leader
+    /// Which SQL gateway, if any, uses the region most; `None` if it is hardly used. PD places the region's leader
     /// accordingly. The value is kept across leader changes and idle periods.
     pub affinity: Option<wire::Affinity>,
     /// Since when the region's reports have included no `affinity`, in ms on PD's monotonic clock. `None` if the last
@@ -140,10 +140,9 @@ impl RegionView {
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };
         let since_ms = old.affinity_unreported_ms.unwrap_or(now.monotonic_ms);
         if self.affinity.is_none() && old.affinity.is_some() && now.monotonic_ms < since_ms + AFFINITY_KEPT_MS {
-            (self.affinity, self.affinity_unreported_ms) = (old.affinity.clone(), Some(since_ms));
+            (self.affinity, self.affinity_unreported_ms) = (old.affinity, Some(since_ms));
         }
-        let gateway = |view: &RegionView| view.affinity.as_ref().map(|affinity| affinity.gateway_store);
-        self.gateway_since_ms = if gateway(self) == gateway(old) { old.gateway_since_ms } else { now.monotonic_ms };
+        self.gateway_since_ms = if self.gateway() == old.gateway() { old.gateway_since_ms } else { now.monotonic_ms };
     }
 
     /// Returns whether two reports of a region would lead to the same planning decisions. Log indexes are ignored, as
@@ -161,6 +160,10 @@ impl RegionView {
     /// The region's id.
     pub fn id(&self) -> RegionId {
         self.region.id
+    }
+    /// The store whose SQL gateway is the region's main user, if there is one.
+    pub fn gateway(&self) -> Option<StoreId> {
+        self.affinity.map(|affinity| StoreId(affinity.gateway_store)).filter(|store| store.0 != 0)
     }
     /// The region's epoch.
     pub fn epoch(&self) -> Epoch {
@@ -265,7 +268,7 @@ impl From<&RegionView> for RegionStatus {
             progress: v.progress.iter().map(progress).collect(),
             load: (v.load != Load::default()).then(|| (&v.load).into()),
             approximate_keys: v.approximate_keys,
-            affinity: v.affinity.clone(),
+            affinity: v.affinity,
             placement: None,
         }
     }

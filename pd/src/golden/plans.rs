@@ -4,7 +4,7 @@
 //! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [cpu=PERCENT] [slow|stopping|full=yes]   registers and reports
 //! silent ID                               the store stops sending heartbeats
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
-//!        [gateway=STORE] [primaries=KEY,…]                                   the region's affinity
+//!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
 //! policy START..END [replicas=N] [constraints=LABELS] [leader-preference=LABELS]     one more placement rule
 //! no-policies                             no placement rules
 //! violations                              prints where each region is, and how it violates its policy
@@ -229,12 +229,9 @@ impl PlanScript {
             active: !dead.contains(&p.store.0),
             needs_snapshot: false,
         });
-        let keys = args.take_key("primaries").into_iter().flat_map(|keys| keys.split(','));
-        let primaries = Vec::from_iter(keys.map(|key| key.to_owned().into()));
-        let affinity = wire::Affinity { gateway_store: number(args, "gateway")?.unwrap_or(0), primaries };
         let view = RegionView {
             leader,
-            affinity: (affinity != wire::Affinity::default()).then_some(affinity),
+            affinity: number(args, "gateway")?.map(|gateway_store| wire::Affinity { gateway_store }),
             term: Term(5),
             applied_index: COMMITTED,
             committed_index: COMMITTED,

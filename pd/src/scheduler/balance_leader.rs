@@ -2,17 +2,15 @@
 //! is not moved if that would unbalance the stores' load.
 //!
 //! A leader is not moved:
-//! - if `colocate_leader` keeps it near the clients that use it;
-//! - if it serves requests on PD's store and that store is not overloaded, because commits get their timestamps faster
-//!   there;
+//! - if `colocate_leader` keeps it near the clients that use it, or with the regions that it is used with;
 //! - if the move would violate the leader preference of its placement policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::{PD_REGION, RegionId, StoreId};
+use proto::{RegionId, StoreId};
 
 use crate::{
-    cluster::{CpuLevel, RegionView},
+    cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::plan as make,
     scheduler::hot_region,
@@ -39,9 +37,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 fn transfer_candidates<'a>(survey: &SchedulingView<'a>, from: StoreId) -> TransferCandidates<'a> {
     let mut transfers = TransferCandidates::new();
-    let keeps_used = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from))
-        && survey.site(from).is_some_and(|site| site.cpu != CpuLevel::Overloaded);
-    for view in survey.cluster.led_by(from).filter(|view| !keeps_used || view.affinity.is_none()) {
+    for view in survey.cluster.led_by(from) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
         let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
         if heirs.peek().is_some() && survey.is_movable(view) && !survey.is_bound(view) {

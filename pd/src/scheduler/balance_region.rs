@@ -73,9 +73,15 @@ fn movable_regions<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item =
     let mut copysets = Copysets::new(survey);
     for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
         for peer in &view.region.peers {
-            if view.affinity.is_none()
-                || survey.site(peer.store).is_none_or(|site| !copysets.pins_replica(survey, view, site))
-            {
+            let is_pinned = match view.gateway() {
+                Some(_) => survey.site(peer.store).is_some_and(|site| copysets.pins_replica(survey, view, site)),
+                None => {
+                    survey.is_grouped_on(view, peer.store)
+                        && survey.is_bound(view)
+                        && survey.site(peer.store).is_some_and(|site| !site.full)
+                }
+            };
+            if !is_pinned {
                 replicas.entry(peer.store).and_modify(|views| views.push(view));
             }
         }

@@ -1,8 +1,8 @@
 //! Moves a region's leader to the node whose SQL gateway uses the region most, which saves a network round trip per
 //! request.
 //!
-//! If no gateway dominates, the leader moves to the store that leads the other regions of the same transactions, so
-//! that their commits share log syncs. PD's own leader moves to the node that requests the most timestamps.
+//! If no gateway dominates, the leaders of small tables gather on PD's store. PD's own leader moves to the node that
+//! requests the most timestamps, unless the regions that would have to follow it are busier than that node's.
 //!
 //! [`SchedulingView::home`] chooses the store, unless a placement policy's leader preference overrides it.
 
@@ -19,13 +19,13 @@ use crate::{
 pub const RULE: &str = "colocate-leader";
 
 /// Plans leader transfers that move each region's leader to the node whose SQL gateway uses the region most. If there
-/// is no such gateway, the leader moves next to the regions that it commits with.
+/// is no such gateway, the leader moves next to the regions that it is used with.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (users, pd): (Vec<_>, Vec<_>) =
-        survey.cluster.views().filter(|view| view.affinity.is_some()).partition(|view| view.id() != PD_REGION);
+        survey.cluster.views().filter(|view| survey.home(view).is_some()).partition(|view| view.id() != PD_REGION);
     for view in users {
-        if let Some(plan) = survey.is_movable(view).then(|| transfer_to_gateway(&survey, view)).flatten() {
+        if let Some(plan) = survey.is_movable(view).then(|| transfer_home(&survey, view)).flatten() {
             survey.count(&plan);
             plans.push(plan);
         }
@@ -35,16 +35,25 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let is_quiet = survey.borders == 0
         && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));
-    let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled());
-    plans.extend(pd.filter_map(|view| transfer_to_gateway(&survey, view)));
+    let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled() && outweighs_group(&survey, view));
+    plans.extend(pd.filter_map(|view| transfer_home(&survey, view)));
     plans
 }
 
-fn transfer_to_gateway(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+/// Returns whether the regions of the gateway that attracts PD have more load than the group on PD's store, if any.
+fn outweighs_group(survey: &SchedulingView<'_>, pd: &RegionView) -> bool {
+    let load = |view: &RegionView| view.load_at(survey.now).score();
+    let views = || survey.cluster.views().filter(|view| view.id() != PD_REGION);
+    let group = views().filter(|view| pd.leader.is_some_and(|leader| survey.is_grouped_on(view, leader.store)));
+    let gateway_load = views().filter(|view| view.gateway() == pd.gateway()).map(load).fold(0, u64::saturating_add);
+    group.map(load).reduce(u64::saturating_add).is_none_or(|group_load| gateway_load > group_load)
+}
+
+fn transfer_home(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let to = survey.home(view).filter(|home| !view.is_led_by(*home) && survey.is_bound(view))?;
-    let reason = match view.affinity.as_ref()?.gateway_store {
-        0 => format!("{to} leads the regions that it commits with"),
-        _ => format!("the gateway of {to} sends most of its requests"),
+    let reason = match view.gateway() {
+        None => format!("small tables in use gather on {to}"),
+        Some(_) => format!("the gateway of {to} sends most of its requests"),
     };
     Some(make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason))
         .filter(|plan| survey.has_room(plan))

@@ -50,7 +50,7 @@ impl Copysets {
     /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
     /// region most. The list is empty if there is no such gateway, or if that store is unfit to lead the region.
     fn copyset_for(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
-        let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
+        let gateway = view.gateway().and_then(|store| survey.site(store));
         let eligibility = survey.eligibility(view);
         let may_lead = |site: &&StoreStats| {
             site.takes_replicas()

@@ -1,5 +1,5 @@
 //! Moves the leaders of busy regions from busy stores to idle ones. A region that is too busy for any store is split
-//! instead (`checker::split_region`). A leader that `colocate_leader` keeps near its clients is not moved.
+//! instead (`checker::split_region`). A leader that `colocate_leader` keeps in place is not moved.
 
 use crate::{
     cluster::RegionView,

@@ -33,7 +33,7 @@ pub const SCHEDULERS: &[Scheduler] = &[
     },
     Scheduler {
         name: colocate_leader::RULE,
-        does: "moves leaderships to the gateway that uses them, and to the regions that they commit with",
+        does: "moves leaderships to the gateway that uses them, and those of small shared tables to one store",
         plan: colocate_leader::plan,
     },
     Scheduler {

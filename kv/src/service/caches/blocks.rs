@@ -154,6 +154,9 @@ impl RequestContext<'_> {
         if part == block.range && changed.len() > limits.rebuild_threshold() {
             offer(block.fold(&read, &layer)?);
         }
+        if !request.keys_only {
+            watch.cache.lock().note_scan(&part.start, now);
+        }
         let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
         Ok(Some(Reply { chunk: Some(chunk), ..page_reply(end, rows, Vec::new()) }))
     }
