@@ -150,7 +150,9 @@ impl RequestContext<'_> {
             }
             Err(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
         };
-        let (chunk, rows) = block.page(&read, &part, (&request.pushdown, &request.wanted), &layer)?;
+        // A request that only warms the cache gets no rows, so none are assembled.
+        let page = (!request.keys_only).then(|| block.page(&read, &part, (&request.pushdown, &request.wanted), &layer));
+        let (chunk, rows) = page.transpose()?.unzip();
         if part == block.range && changed.len() > limits.rebuild_threshold() {
             offer(block.fold(&read, &layer)?);
         }
@@ -158,6 +160,6 @@ impl RequestContext<'_> {
             watch.cache.lock().note_scan(&part.start, now);
         }
         let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
-        Ok(Some(Reply { chunk: Some(chunk), ..page_reply(end, rows, Vec::new()) }))
+        Ok(Some(Reply { chunk, ..page_reply(end, rows.unwrap_or(0), Vec::new()) }))
     }
 }
