@@ -126,9 +126,9 @@ impl Server {
         };
         let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
-        let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
-        let console = Arc::new(Console::new(channels.clone()));
         let storage = Storage::open(data_dir.clone(), &settings)?;
+        let version = node_version(&settings, &data_dir)?;
+        let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone(), version.clone()));
         let (engine, log) = (storage.engine.clone(), storage.log.clone());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
@@ -139,7 +139,7 @@ impl Server {
             engine,
             log,
             runner: threads.clone(),
-            rpc: Arc::new(GrpcRpc::new(channels, tasks.clone())),
+            rpc: Arc::new(GrpcRpc::new(channels.clone(), tasks.clone(), version.clone())),
             frames: streams.clone(),
             links: Some(LinkMonitor::new(Arc::new(GrpcLinks::new(tls.clone(), routes.clone())), clock.clone())),
             clock,
@@ -147,7 +147,7 @@ impl Server {
             scan: Some(Arc::new(RowScan::default())),
             disk,
             cpu: cpu_probe(),
-            version: node_version(&settings, &data_dir)?,
+            version,
         };
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);
@@ -155,7 +155,7 @@ impl Server {
         let server = Arc::new(Server {
             node,
             sql_listener,
-            console,
+            console: Arc::new(Console::new(channels)),
             tls,
             streams,
             tasks,

@@ -2,17 +2,18 @@
 
 use std::{collections::HashMap, error::Error, io, sync::Arc, time::Duration};
 
+use futures::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
 
 use crate::{
-    inline::Executor,
     relay::{self, RoutedSocket, Routes},
-    socket::{CONNECT_TIMEOUT, Socket, connect_tcp, tls_handshake},
+    socket::{CONNECT_TIMEOUT, FRAMES_MARKER, Socket, connect_tcp, exchange_preface, tls_handshake},
     tls::Tls,
 };
 
@@ -67,16 +68,20 @@ impl Channels {
         Ok(self.connect_lazy(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
 
-    /// Returns a new, unshared connection to `address`, whose HTTP/2 tasks run on `executor`.
-    pub fn open_on(&self, address: &str, executor: Executor) -> Result<Channel, tonic::transport::Error> {
-        Ok(self.connect_lazy(address, endpoint(address)?.executor(executor)))
+    /// Opens a socket to `address` for the frame protocol between nodes. It breaks when its route changes. Fails if the
+    /// node cannot be reached or refuses the caller; the error's kind is `InvalidData` if TLS is the cause.
+    pub async fn connect_for_frames(&self, address: &str) -> io::Result<Box<dyn Socket>> {
+        let mut socket =
+            connect(address.to_owned(), Some(FRAMES_MARKER), self.tls.clone(), self.routes.clone()).await?;
+        exchange_preface(&mut socket).await?;
+        Ok(Box::new(socket))
     }
 
     fn connect_lazy(&self, address: &str, endpoint: Endpoint) -> Channel {
         let (address, tls, routes) = (address.to_owned(), self.tls.clone(), self.routes.clone());
         let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            connect(address.clone(), tls.clone(), routes.clone())
+            connect(address.clone(), None, tls.clone(), routes.clone()).map_ok(TokioIo::new)
         }))
     }
 
@@ -95,17 +100,27 @@ impl Channels {
     }
 }
 
-async fn connect(address: String, tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> io::Result<TokioIo<RoutedSocket>> {
+/// Connects by the current route, and sends `marker` before the TLS handshake.
+async fn connect(
+    address: String,
+    marker: Option<u8>,
+    tls: Option<Arc<Tls>>,
+    routes: Arc<Routes>,
+) -> io::Result<RoutedSocket> {
     let (route, tls) = (routes.route_to(&address), tls.as_deref());
     let connecting = async {
-        let socket: Box<dyn Socket> = match &route.relay {
+        let mut socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls).await?,
             None => Box::new(connect_tcp(&address).await?),
         };
+        if let Some(marker) = marker {
+            socket.write_u8(marker).await?;
+            socket.flush().await?;
+        }
         tls_handshake(socket, &address, tls).await
     };
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, route.end.run_until_cancelled(connecting)).await?;
-    Ok(TokioIo::new(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route)))
+    Ok(RoutedSocket::new(socket.ok_or_else(relay::route_changed_error)??, route))
 }
 
 /// Builds the endpoint for an address. The scheme is `http` even with TLS, which the connector adds.

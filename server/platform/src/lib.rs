@@ -15,7 +15,6 @@ pub mod background;
 pub mod channels;
 pub mod clock;
 pub mod data_dir;
-pub mod inline;
 pub mod relay;
 pub mod socket;
 pub mod tcp;

@@ -32,7 +32,7 @@ use crate::{
 /// The first byte of a connection to a relay, and the relay's confirmation. Neither TLS nor HTTP/2 begins with it.
 pub const MARKER: u8 = 0xF1;
 
-/// A relay closes a connection on which one side has been silent for this long. HTTP/2's pings come far more often.
+/// A relay closes a connection on which one side has been silent for this long. Keep-alives come far more often.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of a relay's buffer for each direction of a connection, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;

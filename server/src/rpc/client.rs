@@ -1,24 +1,25 @@
-//! The gRPC implementation of `node`'s `NodeRpc` trait.
+//! Implements `node`'s `NodeRpc` trait: short calls are plain frames, and all others use gRPC.
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use node::{CallError, NodeRpc};
+use node::{CallError, NodeRpc, NodeVersion};
 use platform::{
     MESSAGE_BYTES_MAX,
     channels::Channels,
     clock::Tasks,
     stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
 };
+use prost::Message;
 use proto::wire::{
     AcceptRequest, AcceptResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse, PdRequest, PdResponse,
-    ProbeRequest, ProbeResponse, RequestHeader, VerifyRequest, VerifyResponse,
+    ProbeRequest, ProbeResponse, RequestHeader, VerifyRequest, VerifyResponse, kv_request::Body, pd_request,
 };
 use tonic::{Response, Status, transport::Channel};
 
 use super::{
-    batch_calls::{BatchCalls, is_short},
     call_streams::CallStreams,
+    frames::{self, FrameKind, calls::FrameCalls},
     status::call_error,
 };
 
@@ -30,10 +31,27 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// more informative than the client's.
 const ANSWER_GRACE: Duration = Duration::from_millis(200);
 
-/// Makes a node's kv and PD calls to other nodes over gRPC, using the connections of [`Channels`].
+/// The maximum size of a kv request that is sent as a frame, in bytes. A larger one gets its own gRPC stream.
+const SHORT_REQUEST_BYTES: usize = 16 << 10;
+
+/// Returns whether a request is small and quick enough to share a connection with others, without delaying them much.
+fn is_short(request: &KvRequest) -> bool {
+    let is_bulk = match &request.body {
+        Some(Body::Scan(scan)) => scan.is_bulk || !scan.pushdown.is_empty() || scan.changed_after != 0,
+        Some(Body::ScanSpans(scan)) => scan.limit > kv::SHORT_SCAN_ROWS,
+        Some(Body::Resolve(resolve)) => resolve.range.is_some() || resolve.neighbours > 0,
+        Some(Body::Feed(_)) => true,
+        Some(Body::Load(_) | Body::FindLocks(_) | Body::Size(_) | Body::Sleepers(_) | Body::DropGenerations(_)) => true,
+        _ => false,
+    };
+    !is_bulk && request.encoded_len() <= SHORT_REQUEST_BYTES
+}
+
+/// Makes a node's kv and PD calls to other nodes, using the connections of [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
-    short_kv: BatchCalls,
+    version: Arc<NodeVersion>,
+    short_calls: FrameCalls,
     /// Separate connections for large kv calls, so that they do not delay urgent calls such as timestamp and lease
     /// requests.
     bulk_channels: Channels,
@@ -43,11 +61,11 @@ pub struct GrpcRpc {
 }
 
 impl GrpcRpc {
-    /// Creates the client. Streams are opened on first use.
-    pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
-        let (short_kv, bulk_channels) = (BatchCalls::new(channels.clone(), tasks), channels.separate());
+    /// Creates the client. Streams are opened on first use. All calls use gRPC until `version` allows frames.
+    pub fn new(channels: Arc<Channels>, tasks: Tasks, version: Arc<NodeVersion>) -> Self {
+        let (short_calls, bulk_channels) = (FrameCalls::new(channels.clone(), tasks), channels.separate());
         let (bulk_kv, pd, heartbeats) = Default::default();
-        GrpcRpc { channels, short_kv, bulk_channels, bulk_kv, pd, heartbeats }
+        GrpcRpc { channels, version, short_calls, bulk_channels, bulk_kv, pd, heartbeats }
     }
 
     fn pd_client(&self, address: &str) -> Result<PdClient<Channel>, Status> {
@@ -106,8 +124,12 @@ impl NodeRpc for GrpcRpc {
         call_with_timeout(address, CALL_TIMEOUT, client.accept(request)).await.map(Response::into_inner)
     }
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError> {
+        let limit = call_timeout(&request.header);
+        if matches!(request.body, Some(pd_request::Body::Timestamp(_))) && frames::is_enabled(&self.version) {
+            return self.short_calls.call(address, FrameKind::Pd, &request, limit).await;
+        }
         let open = |sent| async move { self.pd_client(address)?.call(sent).await };
-        call_with_timeout(address, call_timeout(&request.header), self.pd.call(address, request, open)).await
+        Box::pin(call_with_timeout(address, limit, self.pd.call(address, request, open))).await
     }
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError> {
         let limit = CALL_TIMEOUT + Duration::from_millis(request.listen_ms);
@@ -116,12 +138,12 @@ impl NodeRpc for GrpcRpc {
     }
     async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
         crate::telemetry::inject(&mut request);
-        if is_short(&request) {
-            return with_timeout(address, call_timeout(&request.header), self.short_kv.call(address, request)).await;
+        let limit = call_timeout(&request.header);
+        if is_short(&request) && frames::is_enabled(&self.version) {
+            return self.short_calls.call(address, FrameKind::Kv, &request, limit).await;
         }
         let open = |sent| async move { self.kv_client(address)?.call(sent).await };
-        Box::pin(call_with_timeout(address, call_timeout(&request.header), self.bulk_kv.call(address, request, open)))
-            .await
+        Box::pin(call_with_timeout(address, limit, self.bulk_kv.call(address, request, open))).await
     }
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError> {
         let mut client = RaftClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -138,16 +160,17 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let header = Some(RequestHeader { deadline_ms: 10, ..Default::default() });
-        let rpc = GrpcRpc::new(Arc::default(), Tasks::default());
+        let rpc = GrpcRpc::new(Arc::default(), Tasks::default(), NodeVersion::in_memory());
         let answer = rpc.pd(&address, PdRequest { header, body: None }).await;
         assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
     }
 
     #[tokio::test]
     async fn an_address_that_is_none_is_unreachable() {
-        let answer = GrpcRpc::new(Arc::default(), Tasks::default()).probe("no address", ProbeRequest::default()).await;
+        let rpc = GrpcRpc::new(Arc::default(), Tasks::default(), NodeVersion::in_memory());
+        let answer = rpc.probe("no address", ProbeRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
-        let answer = GrpcRpc::new(Arc::default(), Tasks::default()).kv("no address", KvRequest::default()).await;
+        let answer = rpc.kv("no address", KvRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
     }
 }

@@ -1,5 +1,5 @@
 //! Admits gRPC connections: limits unauthenticated ones, performs the TLS handshake, and reads the certificate's role.
-//! A node's connection may instead ask to be relayed to another node ([`platform::relay`]).
+//! A node's connection may instead carry plain frames, or ask to be relayed to another node ([`platform::relay`]).
 
 use std::{
     io,
@@ -13,7 +13,7 @@ use node::Node;
 use platform::{
     clock::Tasks,
     relay,
-    socket::Socket,
+    socket::{FRAMES_MARKER, Socket},
     tls::{
         Tls,
         certificate::{CertificateRole, Subject},
@@ -28,6 +28,7 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
+use super::{frames, services::handle_frame};
 use crate::preauth_limit::{
     PreauthListener, PreauthPermit, {self},
 };
@@ -63,7 +64,8 @@ impl Interceptor for RequireRole {
 }
 
 /// Accepts connections on the gRPC port, and yields those that pass authentication. Without TLS, every caller gets the
-/// rights of a node. Connections to be relayed to another store of `node`'s cluster are served in `tasks` instead.
+/// rights of a node. Connections that carry frames for `node`, or are to be relayed to another store of its cluster,
+/// are served in `tasks` instead.
 pub fn admitted(
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
@@ -80,15 +82,15 @@ pub fn admitted(
             let identified = permit
                 .unless_evicted(async { timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls)).await? })
                 .await;
-            let (socket, caller, asks_for_relay) = identified
+            let (socket, caller, marker) = identified
                 .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
             let slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
-            if !asks_for_relay {
-                return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot }));
-            }
-            if caller.role == CertificateRole::Node {
-                tasks.run("relay", serve_relay(socket, node, slot));
+            match marker {
+                None => return Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot: slot })),
+                Some(_) if caller.role != CertificateRole::Node => {}
+                Some(relay::MARKER) => tasks.run("relay", serve_relay(socket, node, slot)),
+                Some(_) => tasks.run("frames of a node", serve_frames(socket, node, slot)),
             }
             None
         }
@@ -98,29 +100,35 @@ pub fn admitted(
     handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
 }
 
+async fn serve_frames(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemaphorePermit) {
+    let error = frames::serve::serve(socket, move |frame| handle_frame(&node, frame)).await;
+    tracing::debug!(%error, "a node's connection ended");
+}
+
 async fn serve_relay(socket: Box<dyn Socket>, node: Arc<Node>, _slot: OwnedSemaphorePermit) {
     if let Err(error) = relay::serve(socket, move |address| node.is_store_address(address)).await {
         tracing::debug!(%error, "a relayed connection ended");
     }
 }
 
-/// Returns the connection after its handshake, the caller, and whether the caller asks for a relay.
+/// Returns the connection after its handshake, the caller, and the marker byte of a connection that is not gRPC.
 async fn authenticate(
     mut stream: TcpStream,
     permit: &PreauthPermit,
     tls: Option<Arc<Tls>>,
-) -> io::Result<(Box<dyn Socket>, Subject, bool)> {
-    let asks_for_relay = permit.first_byte(&stream).await? == relay::MARKER;
-    if asks_for_relay {
+) -> io::Result<(Box<dyn Socket>, Subject, Option<u8>)> {
+    let first_byte = permit.first_byte(&stream).await?;
+    let marker = matches!(first_byte, relay::MARKER | FRAMES_MARKER).then_some(first_byte);
+    if marker.is_some() {
         stream.read_u8().await?;
     }
     let Some(tls) = tls else {
         let anybody = Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX };
-        return Ok((Box::new(stream), anybody, asks_for_relay));
+        return Ok((Box::new(stream), anybody, marker));
     };
     let accepted = tls.accept(stream, tls::GRPC).await?;
     let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
-    Ok((Box::new(accepted.stream), subject, asks_for_relay))
+    Ok((Box::new(accepted.stream), subject, marker))
 }
 
 impl Connected for AuthenticatedConnection {

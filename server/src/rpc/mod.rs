@@ -1,4 +1,4 @@
-//! The gRPC clients and services, for traffic between nodes and from tools. They implement `node`'s network traits.
+//! The clients and services for traffic between nodes and from tools. They implement `node`'s network traits.
 //!
 //! ```text
 //!   kv::Client ── Rpc ─────┐                                   ┌─ Kv service ──── kv::Service
@@ -7,9 +7,10 @@
 //!   raftstore ─ Transport ─┘   (lazy, it reconnects)           └─ Raft service ── raftstore
 //! ```
 //!
-//! Calls to the Kv and Pd services use long-lived streams (`call_streams`). Short kv calls are batched on shared
-//! streams (`batch_calls`). Raft messages have their own connection, to which the store's Raft loop writes directly
-//! (`platform::inline`). While a link has failed, all its connections go through a third node (`links`).
+//! Short kv calls, timestamp requests and Raft messages bypass gRPC: they travel as plain frames to the same port
+//! (`frames`), Raft messages on a connection of their own (`streams`). Other calls to the Kv and Pd services use
+//! long-lived gRPC streams (`call_streams`). While a link has failed, all its connections go through a third node
+//! (`links`).
 //!
 //! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
 //! returns either a response or an error that says whether the request may have been sent.
@@ -18,6 +19,7 @@ mod backup;
 mod batch_calls;
 mod call_streams;
 pub mod client;
+mod frames;
 mod incoming;
 mod key_text;
 pub mod links;

@@ -1,6 +1,6 @@
-//! The server side of the gRPC services, which pass their calls to the node.
+//! The server side of the gRPC services and of the frame protocol, which pass their calls to the node.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -18,6 +18,7 @@ use platform::stubs::{
     admin_server::Admin, founding_server::Founding, integrity_server::Integrity, kv_server::Kv, pd_server::Pd,
     raft_server::Raft,
 };
+use prost::Message as _;
 use proto::{
     KeyRange,
     wire::{
@@ -38,7 +39,9 @@ use tracing::Instrument;
 use super::{
     batch_calls::answer_batches,
     call_streams::{ResponseStream, answers},
+    frames::{Frame, FrameKind, serve::ResponseFuture},
     key_text, snapshots,
+    status::too_long_response,
 };
 use crate::pgwire::SqlListener;
 
@@ -66,6 +69,29 @@ pub(super) type RpcResult<T> = Result<Response<T>, Status>;
 fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse> {
     let span = crate::telemetry::serving_span(&request);
     node.kv(request).instrument(span)
+}
+
+/// Passes a frame from another node to this one. Fails if it is malformed, or has Raft messages that the node refuses.
+pub(super) fn handle_frame(node: &Arc<Node>, frame: Frame) -> io::Result<Option<ResponseFuture>> {
+    let response: ResponseFuture = match frame.kind {
+        FrameKind::Kv => {
+            let (node, request) = (node.clone(), KvRequest::decode(frame.payload)?);
+            Box::pin(async move {
+                let response = serve_kv(&node, request).await.encode_to_vec();
+                let length = response.len();
+                if length > platform::MESSAGE_BYTES_MAX { too_long_response(length).encode_to_vec() } else { response }
+            })
+        }
+        FrameKind::Pd => {
+            let (node, request) = (node.clone(), PdRequest::decode(frame.payload)?);
+            Box::pin(async move { node.pd(request).await.encode_to_vec() })
+        }
+        FrameKind::Raft => {
+            return node.raft(RaftFrame::decode(frame.payload)?).map(|()| None).map_err(io::Error::other);
+        }
+        kind => return Err(io::Error::other(format!("a frame of kind {kind:?} is no request"))),
+    };
+    Ok(Some(response))
 }
 
 #[async_trait]

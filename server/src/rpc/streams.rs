@@ -1,17 +1,17 @@
-//! Outgoing Raft traffic. There is one gRPC stream to each other node, which carries the messages of all regions in
-//! batches (frames), and reconnects when it breaks.
+//! Outgoing Raft traffic. There is one stream to each other node, which carries the messages of all regions in batches
+//! (frames), and reconnects when it breaks. It uses gRPC until the cluster version allows the frame protocol.
 //!
 //! ```text
-//!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ Raft.Stream
-//!       never waits                       full: dropped      takes all that waits into one frame;
+//!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ socket
+//!       never waits                       full: dropped      takes all that waits into one write;
 //!                                                            runs on the store loop for a small frame
 //! ```
 //!
 //! Dropping a frame is safe, because Raft resends. Blocking is not, because the store loop serves all regions.
 
 use std::{
-    collections::HashMap,
-    pin::Pin,
+    collections::{HashMap, VecDeque},
+    io,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -20,31 +20,30 @@ use std::{
     time::Duration,
 };
 
-use futures::Stream;
+use futures::task::AtomicWaker;
 use kv::Clock;
-use node::FrameSender;
+use node::{FrameSender, NodeVersion};
 use parking_lot::Mutex;
 use platform::{
     MESSAGE_BYTES_MAX,
     channels::{Channels, is_tls_fault, reason},
     clock::{SystemClock, Tasks},
-    inline::InlineTasks,
     stubs::raft_client::RaftClient,
 };
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
 use raftstore::snapshot::OutgoingSnapshot;
-use tokio::sync::mpsc;
-use tonic::{Status, transport::Channel};
 
-use super::snapshots;
+use super::{
+    frames::{self, FrameKind, connection::Connection, put_message, shared_task::SharedTask},
+    snapshots,
+};
 
 /// The maximum number of Raft message batches queued per stream: a second of traffic under load. Anything older would
 /// be useless.
 const QUEUE_FRAMES: usize = 4096;
 
-/// Queued Raft messages are merged into one `RaftFrame` up to this size, which amortises the per-message overhead and
-/// is far below the gRPC limit.
-const FRAME_BYTES: usize = 1 << 20;
+/// Batches stay in the queue while this many bytes wait for the socket.
+const WRITE_BYTES: usize = 1 << 20;
 
 /// The size, in bytes, up to which the store's Raft thread writes a batch of messages to the socket itself. It leaves
 /// larger batches to tokio, because copying and encrypting them would take too long.
@@ -57,63 +56,56 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 /// host fails before then.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
-/// The sending end of the Raft stream to one node: the queue of message batches, and the tasks of the connection.
-struct SendQueue {
-    frames: mpsc::Sender<RaftFrame>,
-    connection: Arc<InlineTasks>,
-}
-
 /// The Raft streams to other nodes. Each is opened with the first message for its address.
 pub struct RaftStreams {
     channels: Arc<Channels>,
     tasks: Tasks,
-    queues: Mutex<HashMap<String, Arc<SendQueue>>>,
+    version: Arc<NodeVersion>,
+    streams: Mutex<HashMap<String, Arc<PeerStream>>>,
     dropped_messages: AtomicU64,
 }
 
 impl RaftStreams {
     /// Creates an empty set of Raft streams. Streams that are opened later run in `tasks`.
-    pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
-        Self { channels, tasks, queues: Mutex::default(), dropped_messages: AtomicU64::new(0) }
+    pub fn new(channels: Arc<Channels>, tasks: Tasks, version: Arc<NodeVersion>) -> Self {
+        Self { channels, tasks, version, streams: Mutex::default(), dropped_messages: AtomicU64::new(0) }
     }
     /// The number of messages dropped since the start because their queue was full.
     pub fn dropped(&self) -> u64 {
         self.dropped_messages.load(Ordering::Relaxed)
     }
 
-    fn queue(&self, address: &str) -> Arc<SendQueue> {
-        let mut queues = self.queues.lock();
-        if let Some(queue) = queues.get(address) {
-            return queue.clone();
+    fn stream(&self, address: &str) -> Arc<PeerStream> {
+        let mut streams = self.streams.lock();
+        if let Some(stream) = streams.get(address) {
+            return stream.clone();
         }
-        let (frames, waiting) = mpsc::channel(QUEUE_FRAMES);
-        let connection = Arc::new(InlineTasks::new(self.tasks.runtime().clone()));
-        let queue = Arc::new(SendQueue { frames, connection: connection.clone() });
-        let (channels, stream) = (
-            self.channels.clone(),
-            PeerStream { address: address.into(), frame_receiver: Arc::new(Mutex::new(waiting)) },
-        );
-        self.tasks.run("raft stream", async move {
-            let channel = channels.open_on(&stream.address, connection.executor()).ok();
-            tokio::select! {
-                () = stream.run(channel) => {}
-                () = connection.run() => {}
-            }
+        let stream = Arc::new(PeerStream {
+            address: address.to_owned(),
+            channels: self.channels.clone(),
+            version: self.version.clone(),
+            queue: Mutex::default(),
+            task: Arc::default(),
+            grpc_waker: AtomicWaker::new(),
         });
-        queues.insert(address.to_owned(), queue.clone());
-        queue
+        self.tasks.run("raft stream", stream.clone().run());
+        streams.insert(address.to_owned(), stream.clone());
+        stream
     }
 }
 
 impl FrameSender for RaftStreams {
     fn send(&self, address: &str, frame: RaftFrame) {
-        let (queue, is_small) = (self.queue(address), encoded_size(&frame.messages) <= INLINE_BYTES);
-        let push = || {
-            if let Err(mpsc::error::TrySendError::Full(lost)) = queue.frames.try_send(frame) {
-                self.dropped_messages.fetch_add(lost.messages.len() as u64, Ordering::Relaxed);
-            }
-        };
-        if is_small { queue.connection.inline(push) } else { push() }
+        let stream = self.stream(address);
+        let mut queue = stream.queue.lock();
+        if queue.len() >= QUEUE_FRAMES {
+            self.dropped_messages.fetch_add(frame.messages.len() as u64, Ordering::Relaxed);
+            return;
+        }
+        queue.push_back(frame);
+        drop(queue);
+        stream.grpc_waker.wake();
+        stream.task.poll_inline();
     }
 
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
@@ -122,19 +114,25 @@ impl FrameSender for RaftStreams {
     }
 }
 
+/// The sending end of the Raft stream to one node.
 struct PeerStream {
-    address: Arc<str>,
-    frame_receiver: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
+    address: String,
+    channels: Arc<Channels>,
+    version: Arc<NodeVersion>,
+    /// If the connection breaks, these batches are sent on its replacement.
+    queue: Mutex<VecDeque<RaftFrame>>,
+    task: Arc<SharedTask>,
+    grpc_waker: AtomicWaker,
 }
 
 impl PeerStream {
-    /// Keeps a stream open until the sender is dropped. `channel` is `None` if the address is malformed.
-    async fn run(&self, channel: Option<Channel>) {
+    /// Keeps the stream open for as long as the runtime runs.
+    async fn run(self: Arc<Self>) {
         // `logged` avoids repeated warnings. It is `None` while the peer is reachable. During an outage it says whether
         // a TLS failure has been logged.
         let (address, mut logged) = (&*self.address, None);
-        while !self.frame_receiver.lock().is_closed() {
-            let mut stream = std::pin::pin!(self.connect_and_send(channel.clone()));
+        loop {
+            let mut stream = std::pin::pin!(self.connect_and_send());
             let end = match tokio::time::timeout(ESTABLISHED_AFTER, &mut stream).await {
                 Ok(end) => end,
                 Err(_) => {
@@ -144,53 +142,80 @@ impl PeerStream {
                     stream.await
                 }
             };
-            match (logged, is_tls_fault(&end)) {
-                (None | Some(false), true) => tracing::warn!(address, reason = reason(&end), "TLS with a peer fails"),
-                (None, false) => tracing::info!(address, reason = reason(&end), "a peer is away"),
+            let (is_tls, reason) = (end.kind() == io::ErrorKind::InvalidData, end.to_string());
+            match (logged, is_tls) {
+                (None | Some(false), true) => tracing::warn!(address, reason, "TLS with a peer fails"),
+                (None, false) => tracing::info!(address, reason, "a peer is away"),
                 _ => {}
             }
-            logged = logged.max(Some(is_tls_fault(&end)));
+            logged = logged.max(Some(is_tls));
             SystemClock.sleep(RECONNECT_AFTER).await;
         }
     }
 
     /// Opens the Raft stream and sends the queued messages until the stream ends. Returns the reason why it ended.
-    async fn connect_and_send(&self, channel: Option<Channel>) -> Status {
-        let Some(channel) = channel else {
-            return Status::invalid_argument("the address is not HOST:PORT");
-        };
-        let frames = OutgoingFrames { first_frame_sent: false, frame_receiver: self.frame_receiver.clone() };
-        let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
-        client.stream(frames).await.map_or_else(|status| status, |closed| Status::aborted(closed.into_inner().reason))
-    }
-}
-
-/// The outgoing message batches of one Raft stream. If the stream breaks, the queued batches are sent on its
-/// replacement.
-struct OutgoingFrames {
-    first_frame_sent: bool,
-    frame_receiver: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
-}
-
-impl Stream for OutgoingFrames {
-    type Item = RaftFrame;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftFrame>> {
-        let mut frame = {
-            let mut waiting = self.frame_receiver.lock();
-            let mut frame = match waiting.poll_recv(cx) {
-                Poll::Ready(Some(frame)) => frame,
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => return Poll::Pending,
-            };
-            append_queued(&mut frame, &mut waiting);
-            frame
-        };
-        if self.first_frame_sent {
-            frame.from_uuid.clear(); // Only a stream's first frame carries the UUID.
+    async fn connect_and_send(self: &Arc<Self>) -> io::Error {
+        if !frames::is_enabled(&self.version) {
+            let end = self.send_over_grpc().await;
+            if !frames::is_enabled(&self.version) {
+                return end;
+            }
         }
-        self.first_frame_sent = true;
-        Poll::Ready(Some(frame))
+        let mut connection = match self.channels.connect_for_frames(&self.address).await {
+            Ok(socket) => Connection::new(socket),
+            Err(error) => return error,
+        };
+        let stream = self.clone();
+        self.task.run(move |context, is_inline| stream.write_queue(&mut connection, context, is_inline)).await
+    }
+
+    /// Writes queued batches to the socket. Inline, it leaves large ones to the tokio task by waking that.
+    fn write_queue(&self, connection: &mut Connection, context: &mut Context<'_>, is_inline: bool) -> io::Result<()> {
+        if is_inline && connection.output.len() > INLINE_BYTES {
+            context.waker().wake_by_ref();
+            return Ok(());
+        }
+        connection.receive(context, |_| Err(io::Error::other("Raft messages have no response")))?;
+        let (write_bytes, frame_bytes) =
+            if is_inline { (INLINE_BYTES, INLINE_BYTES) } else { (WRITE_BYTES, usize::MAX) };
+        while connection.output.len() < write_bytes {
+            let Some(frame) = self.pop(frame_bytes) else { break };
+            put_message(&mut connection.output, FrameKind::Raft, 0, &frame);
+        }
+        connection.flush(context)?;
+        if connection.output.is_empty() && !self.queue.lock().is_empty() {
+            context.waker().wake_by_ref();
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest batch from the queue, unless it is larger than `max_bytes`.
+    fn pop(&self, max_bytes: usize) -> Option<RaftFrame> {
+        let mut queue = self.queue.lock();
+        if encoded_size(&queue.front()?.messages) <= max_bytes { queue.pop_front() } else { None }
+    }
+
+    /// Sends the queued batches on a gRPC stream, until it breaks or the frame protocol is enabled.
+    async fn send_over_grpc(self: &Arc<Self>) -> io::Error {
+        let Ok(channel) = self.channels.open(&self.address, None) else {
+            return io::Error::other("the address is not HOST:PORT");
+        };
+        let (mut client, stream) =
+            (RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX), self.clone());
+        let batches = futures::stream::poll_fn(move |context| stream.poll_grpc_batch(context));
+        match client.stream(batches).await {
+            Ok(closed) => io::Error::other(closed.into_inner().reason),
+            Err(status) if is_tls_fault(&status) => io::Error::new(io::ErrorKind::InvalidData, reason(&status)),
+            Err(status) => io::Error::other(reason(&status)),
+        }
+    }
+
+    fn poll_grpc_batch(&self, context: &mut Context<'_>) -> Poll<Option<RaftFrame>> {
+        self.grpc_waker.register(context.waker());
+        if frames::is_enabled(&self.version) {
+            return Poll::Ready(None);
+        }
+        self.queue.lock().pop_front().map_or(Poll::Pending, |frame| Poll::Ready(Some(frame)))
     }
 }
 
@@ -198,25 +223,16 @@ fn encoded_size(messages: &[RaftMessage]) -> usize {
     messages.iter().map(|m| m.message.len()).sum()
 }
 
-/// Appends the queued batches of Raft messages to `frame`. They can be merged because all have the same sender and
-/// receiver.
-fn append_queued(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
-    let mut bytes = encoded_size(&frame.messages);
-    while bytes < FRAME_BYTES {
-        let Ok(more) = waiting.try_recv() else { break };
-        bytes += encoded_size(&more.messages);
-        frame.messages.extend(more.messages);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
     use futures::StreamExt;
     use platform::stubs::raft_server::{Raft, RaftServer};
-    use proto::wire::{RaftStreamClosed, SnapshotChunk, SnapshotReceived, VerifyRequest, VerifyResponse};
-    use tokio_stream::wrappers::TcpListenerStream;
+    use prost::Message;
+    use proto::wire::{
+        ClusterVersion, RaftStreamClosed, SnapshotChunk, SnapshotReceived, VerifyRequest, VerifyResponse,
+    };
+    use tokio::{io::AsyncReadExt, sync::mpsc};
     use tonic::{Request, Response, Status, Streaming};
 
     struct Sink(mpsc::UnboundedSender<RaftFrame>);
@@ -226,12 +242,7 @@ mod tests {
         async fn stream(&self, frames: Request<Streaming<RaftFrame>>) -> Result<Response<RaftStreamClosed>, Status> {
             let mut frames = frames.into_inner();
             while let Some(frame) = frames.next().await {
-                let frame = frame?;
-                let last = frame.messages.iter().any(|m| m.region_id == 99);
-                self.0.send(frame).unwrap();
-                if last {
-                    return Err(Status::aborted("told to"));
-                }
+                self.0.send(frame?).unwrap();
             }
             Ok(Response::new(RaftStreamClosed::default()))
         }
@@ -243,40 +254,44 @@ mod tests {
         }
     }
 
-    fn frame(region_id: u64) -> RaftFrame {
-        RaftFrame {
-            from_uuid: Bytes::from_static(b"uuid"),
-            messages: vec![RaftMessage { region_id, ..Default::default() }],
-            ..Default::default()
-        }
+    fn frame(bytes: usize) -> RaftFrame {
+        let message = RaftMessage { message: vec![7_u8; bytes].into(), ..Default::default() };
+        RaftFrame { messages: vec![message], ..Default::default() }
     }
 
     #[tokio::test]
-    async fn messages_arrive_in_order_and_over_reconnects() {
+    async fn messages_arrive_in_order_over_an_upgrade_and_reconnects() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (sink, mut frames) = mpsc::unbounded_channel();
-        let tasks = Tasks::default();
-        let server = tonic::transport::Server::builder().add_service(RaftServer::new(Sink(sink)));
-        let serving = server.serve_with_incoming(TcpListenerStream::new(listener));
-        tasks.run("server", async { serving.await.unwrap() });
+        let ((sink, mut received), tasks) = (mpsc::unbounded_channel::<RaftFrame>(), Tasks::default());
+        let version = NodeVersion::in_memory();
+        let streams = RaftStreams::new(Arc::default(), tasks.clone(), version.clone());
+        streams.send(&address, frame(1));
+        let first = listener.accept().await.map(|(socket, _)| socket);
+        let server = tonic::transport::Server::builder().add_service(RaftServer::new(Sink(sink.clone())));
+        let serving = server.serve_with_incoming(futures::stream::iter([first]).chain(futures::stream::pending()));
+        tasks.run("gRPC", async { serving.await.unwrap() });
+        assert_eq!(received.recv().await, Some(frame(1)));
 
-        let streams = RaftStreams::new(Arc::default(), tasks);
-        [1, 2, 99].iter().for_each(|region| streams.send(&address, frame(*region))); // The server breaks the stream at 99.
-        let mut regions = Vec::new();
-        while regions.len() < 3 {
-            let frame = frames.recv().await.unwrap();
-            assert_eq!(frame.from_uuid.is_empty(), !regions.is_empty(), "the first frame says who it is");
-            regions.extend(frame.messages.iter().map(|m| m.region_id));
+        version.learn(Some(ClusterVersion::at(proto::version::LATEST))).unwrap();
+        streams.send(&address, frame(2));
+        drop(listener.accept().await);
+        let (mut socket, _) = listener.accept().await.unwrap();
+        assert_eq!(socket.read_u8().await.unwrap(), platform::socket::FRAMES_MARKER);
+        let serving = frames::serve::serve(Box::new(socket), move |frame| {
+            sink.send(RaftFrame::decode(frame.payload)?).unwrap();
+            Ok(None)
+        });
+        tasks.run("frames", async { drop(serving.await) });
+        assert_eq!(received.recv().await, Some(frame(2)));
+
+        let sizes = [3, 8 << 20, 4];
+        sizes.into_iter().for_each(|bytes| streams.send(&address, frame(bytes)));
+        assert_eq!(streams.stream(&address).queue.lock().len(), 2, "the sender stops writing at the large batch");
+        for bytes in sizes {
+            assert_eq!(encoded_size(&received.recv().await.unwrap().messages), bytes);
         }
-        assert_eq!(regions, [1, 2, 99]);
-        let resent = loop {
-            streams.send(&address, frame(5)); // This may still go into the broken stream, so resend as Raft would.
-            if let Ok(frame) = tokio::time::timeout(Duration::from_millis(20), frames.recv()).await {
-                break frame.unwrap();
-            }
-        };
-        assert_eq!(&resent.from_uuid[..], b"uuid", "the new stream introduces itself again");
-        assert_eq!(streams.dropped(), 0);
+        (0..=QUEUE_FRAMES).for_each(|_| streams.send("no address", frame(1)));
+        assert_eq!(streams.dropped(), 1);
     }
 }

@@ -96,7 +96,8 @@ fn login_rules_choose_the_method() {
 
 /// Returns the gRPC services that accept a caller with these TLS files.
 async fn served(address: &str, files: Option<TlsFiles>) -> String {
-    let channel = Channels::new(files.map(|files| Tls::open(files).unwrap())).open(address, None).unwrap();
+    let channels = Channels::new(files.map(|files| Tls::open(files).unwrap()));
+    let channel = channels.open(address, None).unwrap();
     let to = || channel.clone();
     let answers = [
         (
@@ -130,6 +131,7 @@ async fn served(address: &str, files: Option<TlsFiles>) -> String {
             "founding",
             stubs::founding_client::FoundingClient::new(to()).probe(wire::ProbeRequest::default()).await.is_ok(),
         ),
+        ("frames", channels.connect_for_frames(address).await.is_ok()),
     ];
     Vec::from_iter(answers.iter().filter(|(_, answered)| *answered).map(|(name, _)| *name)).join(" ")
 }
@@ -143,7 +145,7 @@ async fn each_grpc_service_demands_its_certificate_role() {
     for (name, services) in [
         ("client.node", "public"),
         ("client.admin", "public admin backup"),
-        ("node", "public admin backup kv pd raft founding"),
+        ("node", "public admin backup kv pd raft founding frames"),
     ] {
         assert_eq!(served(&node.address(), Some(files(certs, name))).await, services, "{name}");
     }
@@ -170,7 +172,9 @@ async fn a_relay_connects_only_nodes_and_only_to_stores() {
     let routes = Arc::<Routes>::default();
     routes.set_relay(&store, Some(&store));
     for (name, is_relayed) in [(Some("node"), true), (Some("client.admin"), false), (None, false)] {
-        let channel = Channels::with_routes(name.map(tls), routes.clone()).open(&store, None).unwrap();
+        let channels = Channels::with_routes(name.map(tls), routes.clone());
+        assert_eq!(channels.connect_for_frames(&store).await.is_ok(), is_relayed, "{name:?}");
+        let channel = channels.open(&store, None).unwrap();
         let status = stubs::admin_client::AdminClient::new(channel).cluster_status(wire::ClusterStatusRequest {}).await;
         assert_eq!(status.is_ok(), is_relayed, "{name:?}: {status:?}");
     }

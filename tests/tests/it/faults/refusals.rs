@@ -101,8 +101,9 @@ async fn noise_on_every_port() {
         *byte = (state >> 56) as u8;
     }
     let http2 = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &noise[..1000]].concat();
+    let frames = [b"\xF2FLAREDB1", &noise[..1000]].concat();
     for port in [node.address(), node.http_address(), sql] {
-        for bytes in [&noise[..1], &noise[..100], &noise[..], &http2, b"GET / HTTP/1.1\r\n\r\n"] {
+        for bytes in [&noise[..1], &noise[..100], &noise[..], &http2, &frames, b"GET / HTTP/1.1\r\n\r\n"] {
             let mut socket = TcpStream::connect(&port).expect("the port is open");
             // The node may close the connection during the write.
             let _ = socket.write_all(bytes);

@@ -1,0 +1,155 @@
+//! One end of a connection of the frame protocol: its buffers, and the detection of a dead peer.
+//!
+//! Each side sends a keep-alive once a second, but only if it has received bytes since the last one. So both sides
+//! notice a link that has failed in one direction, and neither takes a long frame on a slow link for a failure.
+
+use std::{
+    io,
+    pin::{Pin, pin},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use platform::{MESSAGE_BYTES_MAX, socket::Socket};
+use tokio::{
+    io::{AsyncReadExt, AsyncWrite},
+    time::{Interval, MissedTickBehavior},
+};
+
+use super::{Frame, FrameKind, HEADER_BYTES, put_frame};
+
+/// The interval between keep-alives.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection fails when this many intervals have ended since it last received bytes.
+const MAX_SILENT_TICKS: u32 = 5;
+/// The least room for a read, in bytes. If a read leaves room, tokio knows without another that the socket is empty.
+const READ_BYTES: usize = 32 << 10;
+/// After reading this many bytes, a connection turns to its other work.
+const TURN_BYTES: usize = 256 << 10;
+/// An empty output buffer of this many bytes is freed.
+const LARGE_BUFFER_BYTES: usize = 256 << 10;
+/// A connection reads nothing while it has more unsent bytes than this.
+const MAX_BACKLOG_BYTES: usize = MESSAGE_BYTES_MAX;
+
+/// Returns a timer whose first tick is at once. A pause of this process counts as a single tick.
+pub(super) fn ticker(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// A socket that carries frames. Its methods never wait: they wake the context's waker when there is more to do.
+pub struct Connection {
+    socket: Box<dyn Socket>,
+    input: BytesMut,
+    /// The frames that [`Connection::flush`] has yet to write.
+    pub output: BytesMut,
+    ticks: Interval,
+    silent_ticks: u32,
+}
+
+impl Connection {
+    /// Wraps a socket after its preface. Must be called on a tokio runtime.
+    pub fn new(socket: Box<dyn Socket>) -> Connection {
+        let ticks = ticker(KEEP_ALIVE_INTERVAL);
+        Connection { socket, input: BytesMut::new(), output: BytesMut::new(), ticks, silent_ticks: 0 }
+    }
+
+    /// Passes the frames that have arrived to `handle`. A flush must follow. Fails if `handle` does, or if the peer has
+    /// closed the connection, is silent, or breaks the protocol.
+    pub fn receive(
+        &mut self,
+        context: &mut Context<'_>,
+        mut handle: impl FnMut(Frame) -> io::Result<()>,
+    ) -> io::Result<()> {
+        while self.ticks.poll_tick(context).is_ready() {
+            self.tick()?;
+        }
+        if self.output.len() > MAX_BACKLOG_BYTES {
+            return Ok(());
+        }
+        let mut bytes = 0;
+        while bytes < TURN_BYTES {
+            self.input.reserve(READ_BYTES);
+            let read = pin!(self.socket.read_buf(&mut self.input)).poll(context)?;
+            match read {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(0) => return Err(io::Error::other("the peer has closed the connection")),
+                Poll::Ready(length) => bytes += length,
+            }
+            self.silent_ticks = 0;
+            while let Some(frame) = take_frame(&mut self.input)? {
+                match frame.kind {
+                    FrameKind::KeepAlive => {}
+                    FrameKind::Close => {
+                        return Err(io::Error::other(String::from_utf8_lossy(&frame.payload).into_owned()));
+                    }
+                    _ => handle(frame)?,
+                }
+            }
+        }
+        context.waker().wake_by_ref();
+        Ok(())
+    }
+
+    /// Writes as much of `output` as the socket takes. Fails if the connection is broken.
+    pub fn flush(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        while !self.output.is_empty() {
+            let length = match Pin::new(&mut self.socket).poll_write(context, &self.output)? {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(length) => length,
+            };
+            if self.output.len() > MAX_BACKLOG_BYTES {
+                // Nothing is read meanwhile, so this is the peer's only sign of life. Reading may resume now.
+                self.silent_ticks = 0;
+                context.waker().wake_by_ref();
+            }
+            self.output.advance(length);
+        }
+        match Pin::new(&mut self.socket).poll_flush(context) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    fn tick(&mut self) -> io::Result<()> {
+        if self.output.is_empty() && self.output.try_reclaim(LARGE_BUFFER_BYTES) {
+            self.output = BytesMut::new();
+        }
+        if self.silent_ticks == 0 {
+            put_frame(&mut self.output, FrameKind::KeepAlive, 0, &[]);
+        }
+        self.silent_ticks += 1;
+        if self.silent_ticks >= MAX_SILENT_TICKS {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"));
+        }
+        Ok(())
+    }
+}
+
+/// Removes the first frame from `input`, if it is complete. Fails if its header is invalid.
+pub(super) fn take_frame(input: &mut BytesMut) -> io::Result<Option<Frame>> {
+    let Some(mut header) = input.get(..HEADER_BYTES) else { return Ok(None) };
+    let (length, kind, id) = (header.get_u32() as usize, header.get_u8(), header.get_u64());
+    let Some(kind) = FrameKind::from_byte(kind).filter(|_| length <= MESSAGE_BYTES_MAX) else {
+        return Err(io::Error::other(format!("a frame of kind {kind} and {length} bytes is invalid")));
+    };
+    let end = HEADER_BYTES + length;
+    if input.len() < end {
+        let missing = end - input.len();
+        input.reserve(missing + READ_BYTES);
+        return Ok(None);
+    }
+    // Decoded keys and values point into the payload, and may live long. So only a large one keeps the read buffer.
+    let payload = if length <= READ_BYTES {
+        let copy = Bytes::copy_from_slice(&input[HEADER_BYTES..end]);
+        input.advance(end);
+        copy
+    } else {
+        let rest = BytesMut::from(&input[end..]);
+        std::mem::replace(input, rest).freeze().slice(HEADER_BYTES..end)
+    };
+    Ok(Some(Frame { kind, id, payload }))
+}
