@@ -66,6 +66,10 @@ pub trait Rpc: Send + Sync + 'static {
     fn get_cached(&self, _read: CachedRead, _keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         None
     }
+    /// Reads the newest version of a key from this node's follower; see `Service::get_under_lease`.
+    fn get_under_lease(&self, _target: &Target, _read_index: LogIndex, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
     /// Scans a span in the row cache of this node's store; see `Service::scan_cached`.
     fn scan_cached(&self, _read: CachedRead, _span: &KeyRange, _limit: usize, _reverse: bool) -> Option<CachedPage> {
         None

@@ -85,6 +85,11 @@ impl Latches {
         self.add(id, Vec::new(), self.commands.len())
     }
 
+    /// Returns the lowest id of the commands that run or wait.
+    pub fn oldest_command(&self) -> Option<CommandId> {
+        self.commands.keys().next().copied()
+    }
+
     fn add(&mut self, id: CommandId, hashes: Vec<u64>, missing: usize) -> bool {
         let before = self.commands.insert(id, Command { blocker_count: missing, hashes, dependents: Vec::new() });
         assert!(before.is_none(), "command {id} takes latches twice");

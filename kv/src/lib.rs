@@ -115,7 +115,9 @@ pub use proto::wire::RowLockMode;
 /// Monotonic time, with which the SQL layer measures its leases and timeouts.
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
-pub use service::{CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, SequenceFlushGuard, Service};
+pub use service::{
+    CacheLimits, CachedReadCounts, FollowerReads, QuiesceGuard, ReadLeaseLimits, SequenceFlushGuard, Service,
+};
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;

@@ -17,7 +17,8 @@
 //! that its client knew before it fetched C. If one of its keys has a later number, the leader does not use C: it takes
 //! a new timestamp from PD, or falls back to two-phase commit.
 //!
-//! A row that was read under a row lock counts as such a read when the lock is released.
+//! A row that was read under a row lock counts as such a read when the lock is released. The end of a table's read
+//! leases counts as a read of all keys.
 //!
 //! The numbers restart when a store restarts. They are sent with an id of the store's run (`process_id`), and are
 //! ignored in any other run.

@@ -103,6 +103,8 @@ pub enum Planted {
     /// Injected store bug: a leader's row cache answers its own gateway without raising `max_ts`, and without regard
     /// to writes in flight.
     CachedWithoutMaxTs,
+    /// Injected store bug: a write does not wait for the read leases of its table.
+    WriteUnderReadLease,
     /// Injected store bug: the change feed ignores locks, so its resolved timestamp passes commits that are under way.
     FeedPassesLocks,
     /// Injected store bug: the change feed's page of a region that was split claims the range from before the split,

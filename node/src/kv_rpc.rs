@@ -9,7 +9,7 @@ use kv::{
     critical_path::{self, PathMark},
 };
 use proto::{
-    ClusterId, KeyRange, PROTOCOL_VERSION, RegionId, StoreId,
+    ClusterId, KeyRange, LogIndex, PROTOCOL_VERSION, RegionId, StoreId,
     wire::{FollowerProgress, KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
 };
 
@@ -190,6 +190,9 @@ impl Rpc for KvRpc {
     fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();
         self.read_row_cache(read, keys.first()?, || self.service.get_cached(read, keys), bytes)
+    }
+    fn get_under_lease(&self, target: &raftstore::Target, read_index: LogIndex, key: &[u8]) -> Option<Option<Bytes>> {
+        self.service.get_under_lease(target, read_index, key).inspect(|_| self.load.note_follower_read(target.region))
     }
     fn scan_cached(&self, read: CachedRead, span: &KeyRange, limit: usize, reverse: bool) -> Option<CachedPage> {
         let bytes = |(rows, _): &CachedPage| rows.buffer().len();

@@ -75,6 +75,12 @@ pub fn split_prefix(key: &[u8]) -> Option<(u32, u32, u32, &[u8])> {
     Some((word(0), word(4), word(8), rest))
 }
 
+/// Returns the id of the SQL table that `key` belongs to, or `None` unless that is a user table.
+pub fn user_table(key: &[u8]) -> Option<u32> {
+    let (keyspace, table, ..) = split_prefix(key)?;
+    (keyspace == SQL_KEYSPACE && table >= FIRST_USER_TABLE).then_some(table)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

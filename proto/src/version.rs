@@ -52,7 +52,7 @@ pub enum Feature {
     SyncLedger,
     /// Votes of replicas that wait for their first snapshot. An older build would forget such a vote.
     VoteWithoutData,
-    /// Requests that save round trips between nodes: read barriers, leases of row locks and draws from sequences.
+    /// Requests that save round trips between nodes: read barriers, read leases, lock leases and draws from sequences.
     FewRoundTrips,
 }
 

@@ -120,6 +120,7 @@ impl Budget {
             blocks: kv::BlockLimits { memory_bytes: node_bytes / 4, ..Default::default() },
             rows: kv::RowCacheLimits { memory_bytes: node_bytes / 16, ..Default::default() },
             feed: kv::FeedLimits { memory_bytes: node_bytes / 64, ..Default::default() },
+            read_leases: kv::ReadLeaseLimits::default(),
         }
     }
     /// The sizes of one node's RocksDB block cache and memtables.

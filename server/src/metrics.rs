@@ -248,6 +248,8 @@ fn add_follower_read_metrics(scrape: &ScrapeRegistry, counts: &kv::FollowerReads
     let description =
         "Requests to read the past from this store, which need not lead; served here, or left to the leader.";
     scrape.counters("past_reads_total", description, &["outcome"], &values);
+    let description = "Current reads by key that this node's follower replicas served under a read lease.";
+    scrape.counter("follower_lease_reads_total", description, load(&counts.under_lease));
 }
 
 /// The registry of one scrape. Registration cannot fail, because each metric name is a unique constant of this file.

@@ -134,12 +134,13 @@ impl Default for ClientConfig {
 /// the store uses this count to order a commit after them (`newest.rs`).
 type StoreReadCounts = BTreeMap<StoreId, wire::NewestReads>;
 
-/// What the stores have last reported in their responses.
+/// What the stores have last reported in their responses, for use in later prewrites and reads.
 #[derive(Default)]
 struct StoreReports {
     newest_reads: Mutex<Arc<StoreReadCounts>>,
     clocks: Mutex<locks::lock_leases::StoreClocks>,
     speculation: Mutex<speculation::SpeculationHistory>,
+    read_leases: read::leases::ReadLeases,
 }
 
 /// Runs transactions. Cheap to clone; clones share the region map.

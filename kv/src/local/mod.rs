@@ -584,6 +584,8 @@ mod feed;
 #[cfg(test)]
 mod order;
 #[cfg(test)]
+mod read_leases;
+#[cfg(test)]
 mod row_locks;
 #[cfg(test)]
 mod sequence;

@@ -24,7 +24,8 @@
 //!   first key written meanwhile.
 //! - A write that cannot be applied to a segment drops the segment.
 //!
-//! Pushed-down scans do not use the cache. A follower uses it only for its own gateway's reads after a read barrier.
+//! Pushed-down scans do not use the cache. A follower uses it only for its own gateway's reads, after a read barrier
+//! or under a read lease.
 
 mod segment;
 #[cfg(test)]

@@ -55,17 +55,20 @@ pub struct FollowerReads {
     pub behind: AtomicU64,
     /// Reads not served because a lock blocked them.
     pub locked: AtomicU64,
+    /// Latest-version reads served under a read lease. The other counters leave them out.
+    pub under_lease: AtomicU64,
     /// The replicas that were too slow to apply a read index, and until when reads do not wait for them.
     pub(super) lagging_until: Mutex<BTreeMap<RegionId, Instant>>,
 }
 
 impl Service {
     /// Periodically publishes the timestamp up to which followers may serve reads of the regions led here, and
-    /// maintains the change feed's index. Never returns.
+    /// maintains the change feed's index and the read leases. Never returns.
     pub async fn keep_resolving(self) {
         loop {
             self.inner.clock.sleep(EVERY).await;
             self.inner.caches.feed.lock().expire(self.inner.clock.now());
+            self.inner.maintain_read_leases();
             self.advance_resolved_ts().await;
         }
     }

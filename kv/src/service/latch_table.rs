@@ -1,6 +1,6 @@
 //! Lets commands wait asynchronously for key latches. `latch.rs` has the queueing logic.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::channel::oneshot;
@@ -39,6 +39,12 @@ impl LatchTable {
     /// Takes a latch that excludes all other commands, whatever their keys.
     pub(super) async fn take_all(self: &Arc<Self>) -> LatchGuard {
         self.queue(Latches::acquire_all).await
+    }
+
+    /// Returns a range of ids: all commands below it have ended, and those from its end on have not begun.
+    pub(super) fn unfinished_commands(&self) -> Range<CommandId> {
+        let state = self.state.lock();
+        state.latches.oldest_command().unwrap_or(state.next)..state.next
     }
 
     async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {

@@ -1,11 +1,11 @@
 //! Bulk loads on the leader. A large request becomes one SST file, which every replica ingests from one log entry.
 //!
-//! Loads take no latches, and may write versions below the timestamps of reads already served. That is safe because no
+//! Loads latch no keys, and may write versions below the timestamps of reads already served. That is safe because no
 //! other client uses their key range yet.
 
 use bytes::Bytes;
 use proto::{
-    Batch, Cf, Timestamp,
+    Batch, Cf, KeyRange, Timestamp,
     wire::{KeyError, LoadRequest, LoadResponse, RegionError, kv_response::Body},
 };
 use raftstore::RegionSnapshot;
@@ -37,11 +37,20 @@ impl RequestContext<'_> {
         if let Err(refused) = self.check_safe_point(ts).await? {
             return answer(Some(refused));
         }
-        let recent_write = self.recent_write(&snapshot, None);
-        match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
-            Ok(batch) => self.propose(&snapshot, batch, move |_| drop((recent_write, begun))).await?,
+
+        let batch = match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
+            Ok(batch) => batch,
             Err(refused) => return answer(Some(refused)),
-        }
+        };
+        // A merge adds keys at an end of the region, so the run's ends show whether it has any of them.
+        let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
+        self.wait_for_grace_period(&snapshot, &ends).await?;
+        // A guard without keys counts as a write in flight, which holds new read leases off.
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(&[])).await?;
+        let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
+        self.wait_for_read_leases_in(&range).await?;
+        let recent_write = self.recent_write(&snapshot, None);
+        self.propose(&snapshot, batch, move |_| drop((recent_write, begun, latch_guard))).await?;
         answer(None)
     }
 

@@ -12,6 +12,8 @@
 //! So the next owner of the row takes a later timestamp than the commit, and sees it. A leader that knows when the
 //! leases of its predecessors end needs no full grace period: after a split, or when the old leader tells it in a
 //! transfer. Leases rely on the rate of monotonic clocks, as leader leases do, and on no wall clock.
+//!
+//! Grace periods and handovers also cover read leases (`caches/read_leases.rs`).
 
 use std::{collections::VecDeque, pin::pin, time::Duration};
 
@@ -81,6 +83,7 @@ impl Service {
     /// and must lead it no longer. `grace_period_end` is its own, taken before the transfer.
     pub fn lock_lease_handover(&self, region: &Region, term: Term, grace_period_end: Instant) -> LockLeaseHandover {
         let leases_end = self.inner.row_locks.leases_end(&region.range).max(grace_period_end);
+        let leases_end = leases_end.max(self.inner.caches.read_leases.leases_end(&region.range));
         LockLeaseHandover {
             region_id: region.id.0,
             term: term.0 + 1,

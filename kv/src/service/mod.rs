@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A historical read may be answered by any replica (`follower_read.rs`), and so may a current one after a read
-//! barrier (`read_barrier.rs`).
+//! barrier (`read_barrier.rs`) or under a read lease (`caches/read_leases.rs`).
 //!
 //! A proposal carries its snapshot's term, and is refused if leadership has changed since. Another leader may have
 //! written under its own latches in between.
@@ -87,6 +87,8 @@ use safe_point::SafePointLease;
 use throttle::WriteThrottle;
 
 pub use self::caches::cached_read::CachedReadCounts;
+pub(crate) use self::caches::read_leases::READ_LEASE;
+pub use self::caches::read_leases::ReadLeaseLimits;
 pub use follower_read::FollowerReads;
 pub use locking::LockWaitCounts;
 pub use quiesce::QuiesceGuard;
@@ -112,6 +114,8 @@ pub struct CacheLimits {
     pub rows: RowCacheLimits,
     /// The limits of the change feed's index of recent writes.
     pub feed: FeedLimits,
+    /// When followers may answer reads of the newest version.
+    pub read_leases: ReadLeaseLimits,
 }
 
 /// The kv service of one store. Cheap to clone.
@@ -204,6 +208,7 @@ impl Service {
         *self.inner.caches.graphs.lock() = GraphCache::new(limits.blocks.memory_bytes);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
         *self.inner.caches.feed.lock() = FeedIndex::new(limits.feed);
+        *self.inner.caches.read_leases.limits.lock() = limits.read_leases;
         self
     }
 

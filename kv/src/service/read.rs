@@ -70,10 +70,11 @@ impl RequestContext<'_> {
         if !newest && let Err(refused) = self.check_safe_point(read_ts).await? {
             return Ok(get_error_reply(refused));
         }
+        let lease_index = if newest && request.wants_lease { self.grant_read_lease(&request.keys[0]) } else { None };
         let Some(snapshot) = snapshot else {
             let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
-            return Ok(reply(Body::Get(GetResponse { pairs, ..Default::default() })));
+            return Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
         };
         let commits = self.inner.caches.decided_commits.timestamps();
         let seen = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
@@ -83,7 +84,7 @@ impl RequestContext<'_> {
             Ok(Ok(pairs)) => {
                 let bytes = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
                 self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
-                reply(Body::Get(GetResponse { pairs, ..Default::default() }))
+                reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() }))
             }
             Ok(Err(error)) => get_error_reply(error),
             Err(fault) => get_error_reply(fault.into()),

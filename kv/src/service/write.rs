@@ -75,6 +75,7 @@ impl RequestContext<'_> {
             prewritten_keys: Some(keys.clone()),
             ..self.latch_and_snapshot(&keys).await?
         };
+        self.wait_for_read_leases(&keys).await?;
         self.wait_for_grace_period(&stage.snapshot, &keys).await?;
         if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
@@ -317,6 +318,7 @@ impl RequestContext<'_> {
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
+        self.check_read_leases(&snapshot, &range)?;
         let mut batch = Batch::default();
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);

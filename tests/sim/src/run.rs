@@ -150,6 +150,8 @@ pub enum Kind {
     LinksOfFive,
     /// Draws from sequences, whose values must be distinct and in order.
     Sequence,
+    /// The register workload ([`Kind::Register`]) with so few writes that followers get read leases.
+    ReadLease,
 }
 
 /// All kinds of runs in this build.
@@ -197,6 +199,7 @@ pub const KINDS: &[Kind] = &[
     Kind::Links,
     Kind::LinksOfFive,
     Kind::Sequence,
+    Kind::ReadLease,
 ];
 
 impl Kind {
@@ -205,7 +208,7 @@ impl Kind {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
             Kind::Register | Kind::PublicKv | Kind::Feed => ([faults::USUAL, faults::DEAD_DISKS].concat(), TORMENT),
-            Kind::Bank | Kind::RowLock | Kind::Sequence => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Bank | Kind::RowLock | Kind::Sequence | Kind::ReadLease => (faults::USUAL.to_vec(), TORMENT),
             Kind::FollowerRead | Kind::LargeTxn | Kind::ColumnBlocks => (faults::USUAL.to_vec(), TORMENT),
             Kind::Append | Kind::AppendSnapshot | Kind::AppendCommitted => (faults::USUAL.to_vec(), TORMENT),
             Kind::Links | Kind::LinksOfFive => (faults::USUAL.to_vec(), TORMENT / 5),
@@ -291,6 +294,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     match kind {
         Kind::Stores => run_scenario(kind, world.clone(), stores(&world), Arc::new(Register::default())),
         Kind::Register => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
+        Kind::ReadLease => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Register::read_mostly())),
         Kind::Bank => run_scenario(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
         Kind::LargeTxn => {
             let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), SpillingApplication);

@@ -3,6 +3,7 @@
 pub(super) mod barrier;
 mod cached_read;
 pub(super) mod follower_read;
+pub(super) mod leases;
 pub(super) mod scan;
 pub(super) mod snapshot;
 pub(super) mod spans;
@@ -46,12 +47,10 @@ impl PointReadOptions<'_> {
 impl Client {
     /// Returns the newest committed value of `key`. If a lock blocks the read, reads at a fresh timestamp instead.
     pub(crate) async fn read_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let deadline = self.deadline();
         let key = Bytes::copy_from_slice(key);
-        let request = || Body::Get(GetRequest { keys: vec![key.clone()], ..Default::default() });
-        let (_, reply) = self.call(&key, deadline, request).await?;
-        match parse_get_reply(reply)? {
-            Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
+        let result = self.try_read_latest(&key).await?;
+        match result {
+            Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
                 Box::pin(self.read_at(
@@ -100,8 +99,13 @@ impl Client {
         while !rest.is_empty() {
             let route = self.locate(&rest[0], deadline).await?;
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
-            let request =
-                GetRequest { keys: rest[..inside].to_vec(), read_ts: ts.0, own, passed: wait.bypassed_txns() };
+            let request = GetRequest {
+                keys: rest[..inside].to_vec(),
+                read_ts: ts.0,
+                own,
+                passed: wait.bypassed_txns(),
+                wants_lease: false,
+            };
             let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
                 _ if let Some(txn) = at.speculation => {
                     Some(Box::pin(txn.read_speculatively(&route, Body::Get(request), deadline)).await?)

@@ -76,7 +76,7 @@ impl RequestContext<'_> {
 }
 
 impl Inner {
-    fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
+    pub(super) fn queue_fill(&self, target: Target, first: &[u8], last: &[u8], read_ts: Timestamp, is_follower: bool) {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);

@@ -5,6 +5,7 @@ pub(super) mod cache_fill;
 pub(super) mod cached_read;
 mod graph_tasks;
 mod nearest;
+pub(super) mod read_leases;
 
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ pub(super) struct Caches {
     pub(super) rows: RwLock<RowCache>,
     pub(super) fills: Mutex<FillQueue>,
     pub(super) cached_reads: CachedReadCounts,
+    pub(super) read_leases: read_leases::ReadLeaseTable,
     pub(super) sequences: Mutex<SequenceTable>,
     pub(super) feed: Mutex<FeedIndex>,
     pub(super) pushed_commits: Mutex<PushedCommits>,

@@ -135,6 +135,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedWithoutMaxTs),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::WriteUnderReadLease),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::KeepStaleReserve),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::FollowerAfterLoad),

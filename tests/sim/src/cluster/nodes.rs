@@ -388,7 +388,7 @@ fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
     let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));
     counted.spawn(owner, async move {
-        let mut before = [0; 7];
+        let mut before = [0; 8];
         loop {
             world.sleep(owner, COUNT_EVERY).await;
             let Some(node) = node.upgrade() else { return };
@@ -399,6 +399,7 @@ fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
                 ("past reads served", &past.served),
                 ("past reads too early", &past.behind),
                 ("past reads at locks", &past.locked),
+                ("reads under read leases", &past.under_lease),
                 ("cached reads at leaders", &cached.leader_reads),
                 ("cached gets at followers", &cached.follower_gets),
                 ("cached scans at followers", &cached.follower_scans),

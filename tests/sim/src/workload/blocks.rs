@@ -39,6 +39,7 @@ pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
     blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
     rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
     feed: kv::FeedLimits { memory_bytes: 8 << 10, listed_locks: 6, page_bytes: 2 << 10, page_records: 40 },
+    read_leases: kv::ReadLeaseLimits { quiet_period: Duration::from_millis(100) },
 };
 /// The payload of a scan request that makes the store's test scanner (`PairScan`) return keys without values.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");

@@ -22,6 +22,10 @@ pub const KEYS: usize = 4;
 const SELDOM: f64 = 0.004;
 /// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
+/// In a read-mostly run, the number of latest-version reads before each other operation.
+const EXTRA_READS: usize = 30;
+/// The maximum pause after each of those reads: a fraction of a read lease.
+const READ_PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// How a register is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,7 @@ pub trait Registers: Clone + Send + 'static {
 #[derive(Default)]
 struct WorkloadState {
     stopped: bool,
+    extra_reads: usize,
     next_value: u64,
     histories: [Vec<Operation>; KEYS],
     /// Values whose writes certainly did not happen.
@@ -73,6 +78,11 @@ struct WorkloadState {
 pub struct Register(Mutex<WorkloadState>);
 
 impl Register {
+    /// Returns a workload whose registers are often quiet for long enough to get read leases.
+    pub fn read_mostly() -> Self {
+        Register(Mutex::new(WorkloadState { extra_reads: EXTRA_READS, ..WorkloadState::default() }))
+    }
+
     async fn write(&self, client: &mut impl Registers, world: &World, register: usize) {
         let (value, at) = {
             let mut notes = self.0.lock();
@@ -129,7 +139,14 @@ impl<C: Registers> Workload<C> for Register {
 
     fn session(self: Arc<Self>, mut client: C, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let extra_reads = self.0.lock().extra_reads;
             while !self.0.lock().stopped {
+                for _ in 0..extra_reads {
+                    let register = environment.rng.random_range(0..KEYS - 1);
+                    self.read(&mut client, &environment.world, register, ReadMethod::Latest).await;
+                    let pause = environment.rng.random_range(Duration::ZERO..READ_PAUSE_MAX);
+                    environment.world.sleep(environment.owner, pause).await;
+                }
                 let register = match environment.rng.random_bool(SELDOM) {
                     true => KEYS - 1,
                     false => environment.rng.random_range(0..KEYS - 1),

@@ -149,6 +149,11 @@ fn a_cached_read_that_later_commits_can_undercut_is_found() {
 }
 
 #[test]
+fn a_write_that_does_not_wait_for_read_leases_is_found() {
+    must_be_found(Kind::ReadLease, 5, Bug::Kv(Kv::WriteUnderReadLease));
+}
+
+#[test]
 fn reading_loaded_rows_from_a_follower_is_found() {
     must_be_found(Kind::FollowerRead, 5, Bug::Kv(Kv::FollowerAfterLoad));
 }

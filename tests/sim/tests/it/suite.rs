@@ -71,6 +71,11 @@ fn values_of_sequences_are_distinct_and_in_order() {
 }
 
 #[test]
+fn reads_under_read_leases_are_linearizable() {
+    suite(Kind::ReadLease, &["reads under read leases", "registers written", "elections"]);
+}
+
+#[test]
 fn registers_in_stores_are_linearizable() {
     suite(
         Kind::Stores,

@@ -1,0 +1,136 @@
+//! The gateway's half of read leases: this node's follower answers latest-version reads of a quiet table.
+//!
+//! ```text
+//!   read ── time to ask for a lease? ── no ──► own replica ── the lease still holds? ──► answer
+//!                 │ yes                            │ no lease, a lock, or the replica lags
+//!                 └───────────► leader ◄───────────┘
+//! ```
+//!
+//! The leader's half, and why it is correct, is in `service/caches/read_leases.rs`.
+//!
+//! A lease covers one table in one region and epoch, and counts from the sending of the read that has asked for it. It
+//! delays the table's next write, so the gateway asks only where it gains: for tables that it reads more than twice in
+//! a lease's length. Slow reads do not count, because over a slow link a lease is mostly over when it arrives.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::{
+    Epoch, LogIndex, RegionId, keyspace,
+    version::Feature,
+    wire::{GetRequest, kv_request::Body, kv_response},
+};
+use raftstore::{Instant, Target};
+
+use super::parse_get_reply;
+use crate::{Client, Error, client::Route, error::KeyErrorClass, service::READ_LEASE};
+
+/// What each read adds to its table's demand, a leaky bucket that drains in real time. A slower read adds nothing.
+const DEMAND_PER_READ: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 / 2);
+/// The demand above which the gateway asks for leases.
+const MIN_DEMAND: Duration = Duration::from_millis(100);
+/// The size of the bucket, which bridges the pauses between bursts of reads.
+const MAX_DEMAND: Duration = Duration::from_secs(1);
+/// The time between two requests for a lease. Other reads use the rest of the old lease while one renews it.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(READ_LEASE.as_millis() as u64 * 4 / 5);
+/// Maximum number of entries. Beyond it all are dropped, and those in demand return after a few reads.
+const MAX_ENTRIES: usize = 4096;
+
+/// The keys that a lease covers: a region, its epoch, and a table.
+type Scope = (RegionId, Epoch, u32);
+
+#[derive(Default)]
+struct Entry {
+    /// When the demand will have drained.
+    demand_end: Instant,
+    next_request_at: Instant,
+    /// The end and the read index of the last lease.
+    lease: Option<(Instant, LogIndex)>,
+}
+
+impl Entry {
+    fn count_read(&mut self, start: Instant, now: Instant) {
+        if now.since(start) < DEMAND_PER_READ {
+            self.demand_end = (self.demand_end.max(now) + DEMAND_PER_READ).min(now + MAX_DEMAND);
+        }
+    }
+
+    /// Returns whether the read that begins at `now` is to ask for a lease.
+    fn claim_request(&mut self, now: Instant) -> bool {
+        let is_due = now >= self.next_request_at && self.demand_end.since(now) > MIN_DEMAND;
+        if is_due {
+            self.next_request_at = now + RENEWAL_INTERVAL;
+        }
+        is_due
+    }
+}
+
+/// A gateway's read leases, and its demand for them.
+#[derive(Default)]
+pub(in crate::client) struct ReadLeases(Mutex<BTreeMap<Scope, Entry>>);
+
+impl ReadLeases {
+    fn update<T>(&self, scope: Scope, change: impl FnOnce(&mut Entry) -> T) -> T {
+        let mut entries = self.0.lock();
+        if entries.len() >= MAX_ENTRIES {
+            entries.clear();
+        }
+        change(entries.entry(scope).or_default())
+    }
+}
+
+impl Client {
+    /// Reads the newest version of `key` under a lease, or else at the leader, which may answer with a key error.
+    pub(super) async fn try_read_latest(&self, key: &Bytes) -> Result<Result<Option<Bytes>, KeyErrorClass>, Error> {
+        let (clock, leases) = (&self.inner.clock, &self.inner.store_reports.read_leases);
+        let (start, mut wants_lease) = (clock.now(), false);
+        let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
+        if let Some(scope) = scope {
+            let (is_due, lease) = leases.update(scope, |entry| (entry.claim_request(start), entry.lease));
+            wants_lease = is_due && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips);
+            let target = Target { region: scope.0, epoch: scope.1, term: None };
+            if let Some((end, read_index)) = lease.filter(|(end, _)| !wants_lease && start < *end)
+                && let Some(value) = self.inner.rpc.get_under_lease(&target, read_index, key)
+                && clock.now() < end
+            {
+                leases.update(scope, |entry| entry.count_read(start, start));
+                return Ok(Ok(value));
+            }
+        }
+        let request = || Body::Get(GetRequest { keys: vec![key.clone()], wants_lease, ..Default::default() });
+        let (route, reply) = self.call(key, self.deadline(), request).await?;
+        if let (Some(scope), Some(kv_response::Body::Get(get))) = (self.lease_scope(&route, key), &reply.response.body)
+        {
+            leases.update(scope, |entry| {
+                entry.count_read(start, clock.now());
+                entry.lease = entry.lease.max(get.lease_index.map(|index| (start + READ_LEASE, LogIndex(index))));
+            });
+        }
+        Ok(parse_get_reply(reply)?.map(|pairs| pairs.into_iter().next().map(|pair| pair.value)))
+    }
+
+    /// Returns `None` unless `key` belongs to a user table, and this node follows its region.
+    fn lease_scope(&self, route: &Route, key: &[u8]) -> Option<Scope> {
+        self.local_follower(route)?;
+        Some((route.region.id, route.region.epoch, keyspace::user_table(key)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frequent_and_fast_reads_ask_for_leases() {
+        let requests_in_a_second = |interval_ms: usize, latency_ms: u64| {
+            let (mut entry, mut requests) = (Entry::default(), 0);
+            for start in (0..1000).step_by(interval_ms).map(|ms| Instant(Duration::from_millis(ms))) {
+                requests += u32::from(entry.claim_request(start));
+                entry.count_read(start, start + Duration::from_millis(latency_ms));
+            }
+            requests
+        };
+        assert_eq!([requests_in_a_second(1, 1), requests_in_a_second(30, 1), requests_in_a_second(1, 30)], [25, 0, 0]);
+    }
+}

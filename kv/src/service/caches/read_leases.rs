@@ -1,0 +1,274 @@
+//! Read leases: a store's promise that it writes nothing to a table for a short time. The holder then answers
+//! latest-version reads from its own follower (`client/read/leases.rs`).
+//!
+//! ```text
+//!   first request ├── quiet period: no write of the table ──┤ each request gets a lease and the region's read index
+//!   write         latches ─► restart the quiet period ─► wait for the last lease ─► commit timestamp ─► propose
+//! ```
+//!
+//! A store *watches* only the tables that gateways ask for, so without them a write costs one atomic load. A write
+//! looks for watches after it has its latches. One that looked too early still holds them, so a quiet period also lasts
+//! until all commands from before it have ended. From then on the applied index covers a version or a lock of every
+//! write of the table. It stays the read index for the whole term and epoch, whatever is written to other tables.
+//! Commits and rollbacks of locks need not wait, because a follower leaves a locked key to the leader.
+//!
+//! The store does not learn which keys were read. So the end of a table's leases counts as a latest-version read of all
+//! keys, and later writes commit above a timestamp from after it (`newest.rs`).
+//!
+//! Watches belong to the store, so they outlast splits, merges and terms. Any other store or process that comes to lead
+//! the keys waits for its grace period (`lock_leases.rs`), and then renews `max_ts`. No lease is ever revoked.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::{
+    KeyRange, LogIndex, RegionId, Timestamp,
+    keyspace::{SQL_KEYSPACE, table_range, user_table},
+    wire::RegionError,
+};
+use raftstore::{Instant, RegionSnapshot, Target};
+
+use crate::{
+    latch::CommandId,
+    mvcc::Reader,
+    planted::Planted,
+    row_cache::LARGEST_VALUE_BYTES,
+    row_locks::{GRACE_PERIOD, MAX_DRIFT_PERCENT},
+    service::{Inner, RequestContext, Service},
+};
+
+/// How long a gateway may use a lease after it has sent the request. The first write of a table may wait this long.
+pub(crate) const READ_LEASE: Duration = Duration::from_millis(50);
+/// How long a store honours a lease: [`READ_LEASE`] and the allowance for drift.
+const LEASE_WITH_DRIFT: Duration =
+    Duration::from_micros(READ_LEASE.as_micros() as u64 * 100 / (100 - MAX_DRIFT_PERCENT));
+const _: () = assert!(LEASE_WITH_DRIFT.as_micros() <= GRACE_PERIOD.as_micros());
+/// Maximum number of tables that a store watches. Further ones get no leases.
+const MAX_WATCHES: usize = 1024;
+/// A watch or a read index that nobody has asked for in this time is dropped.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long after a grant a region is kept from hibernating, which would end its leader lease.
+const KEEP_AWAKE: Duration = Duration::from_secs(1);
+
+/// When a store grants read leases.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadLeaseLimits {
+    /// How long a table must have had no write on the store. So its writes wait at most once in this time.
+    pub quiet_period: Duration,
+}
+
+impl Default for ReadLeaseLimits {
+    fn default() -> Self {
+        ReadLeaseLimits { quiet_period: Duration::from_secs(5) }
+    }
+}
+
+/// The last lease of a table in one region.
+#[derive(Clone, Copy)]
+struct Grant {
+    leadership: Target,
+    read_index: LogIndex,
+    granted_at: Instant,
+}
+
+/// A time up to now in which no write of a table has begun.
+struct QuietPeriod {
+    start: Instant,
+    /// Earlier commands may write the table.
+    first_command: CommandId,
+    grants: BTreeMap<RegionId, Grant>,
+}
+
+#[derive(Default)]
+struct Watch {
+    /// `None` from a write until the next request.
+    quiet_period: Option<QuietPeriod>,
+    last_request_at: Instant,
+    /// `None` until the first grant.
+    leases_end: Option<Instant>,
+}
+
+/// The watched tables of a store.
+#[derive(Default)]
+pub(in crate::service) struct ReadLeaseTable {
+    pub(in crate::service) limits: Mutex<ReadLeaseLimits>,
+    /// Whether `watches` has an entry. Changed only under its mutex.
+    has_watches: AtomicBool,
+    watches: Mutex<BTreeMap<u32, Watch>>,
+}
+
+impl ReadLeaseTable {
+    /// Returns the watched tables that have one of `keys`.
+    fn tables_of(&self, keys: &[Bytes]) -> Vec<u32> {
+        if !self.has_watches.load(Ordering::SeqCst) {
+            return Vec::new();
+        }
+        let (watches, mut previous) = (self.watches.lock(), None);
+        let tables = keys.iter().filter_map(|key| user_table(key));
+        tables.filter(|table| previous.replace(*table) != Some(*table) && watches.contains_key(table)).collect()
+    }
+
+    /// Returns the watched tables that overlap `range`.
+    fn tables_in(&self, range: &KeyRange) -> Vec<u32> {
+        let overlaps = |table: &u32| table_range(SQL_KEYSPACE, *table).intersect(range).is_some();
+        self.watches.lock().keys().copied().filter(overlaps).collect()
+    }
+
+    /// Returns when the leases of the tables in `range` end, which may be in the past.
+    pub(in crate::service) fn leases_end(&self, range: &KeyRange) -> Instant {
+        let tables = self.tables_in(range);
+        let watches = self.watches.lock();
+        tables.iter().filter_map(|table| watches.get(table)?.leases_end).max().unwrap_or_default()
+    }
+}
+
+impl Service {
+    /// Returns the newest value of `key` in this store's replica, for the holder of a read lease. Returns `None` if the
+    /// leader must answer: the replica has not applied `read_index` in the target's epoch, or the key is locked.
+    pub fn get_under_lease(&self, target: &Target, read_index: LogIndex, key: &[u8]) -> Option<Option<Bytes>> {
+        let inner = &*self.inner;
+        let is_readable = || {
+            let replica = inner.store.applied(target);
+            replica.is_some_and(|(view, applied)| applied >= read_index && view.region.range.contains(key))
+        };
+        if !is_readable() {
+            return None;
+        }
+        let cached = inner.caches.rows.read().value_at(key, Timestamp::MAX);
+        let value = cached.filter(|_| is_readable()).or_else(|| {
+            let snapshot = inner.store.applied_snapshot(target, read_index)?;
+            let reader = Reader::new(snapshot.engine.as_ref());
+            let (Ok(None), Ok(value)) = (reader.lock(key), reader.get(key, Timestamp::MAX)) else { return None };
+            if value.as_ref().map_or(0, Bytes::len) <= LARGEST_VALUE_BYTES {
+                inner.queue_fill(*target, key, key, Timestamp::ZERO, true);
+            }
+            Some(value)
+        })?;
+        inner.follower_reads.under_lease.fetch_add(1, Ordering::Relaxed);
+        Some(value)
+    }
+}
+
+impl Inner {
+    /// Ends the quiet periods of `tables`, and drops the watches whose leases are over. Returns the remaining time of
+    /// the other leases. A write must repeat the call until that is zero.
+    fn stop_read_leases(&self, tables: &[u32]) -> Duration {
+        let (leases, mut rest, mut was_read) = (&self.caches.read_leases, Duration::ZERO, false);
+        if tables.is_empty() {
+            return rest;
+        }
+        let (mut watches, now) = (leases.watches.lock(), self.clock.now());
+        for table in tables {
+            let Some(watch) = watches.get_mut(table) else { continue };
+            watch.quiet_period = None;
+            if let Some(end) = watch.leases_end.filter(|end| now < *end) {
+                rest = rest.max(end.since(now));
+            } else {
+                was_read |= watch.leases_end.is_some();
+                watches.remove(table);
+            }
+        }
+        // This comes before any other write can see that the watch is gone.
+        if was_read {
+            self.concurrency.newest_reads().record_read_of_all();
+        }
+        leases.has_watches.store(!watches.is_empty(), Ordering::SeqCst);
+        if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { rest }
+    }
+
+    /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every [`KEEP_AWAKE`].
+    pub(in crate::service) fn maintain_read_leases(&self) {
+        let (now, mut idle_tables, mut busy_regions) = (self.clock.now(), Vec::new(), BTreeMap::new());
+        for (table, watch) in self.caches.read_leases.watches.lock().iter_mut() {
+            if now.since(watch.last_request_at) > IDLE_TIMEOUT {
+                idle_tables.push(*table);
+            } else if let Some(period) = &mut watch.quiet_period {
+                period.grants.retain(|_, grant| now.since(grant.granted_at) < IDLE_TIMEOUT);
+                for grant in period.grants.values().filter(|grant| now.since(grant.granted_at) < KEEP_AWAKE) {
+                    busy_regions.insert(grant.leadership.region, grant.leadership);
+                }
+            }
+        }
+        self.stop_read_leases(&idle_tables);
+        busy_regions.values().for_each(|target| self.store.keep_awake(target));
+    }
+}
+
+impl RequestContext<'_> {
+    /// Grants a lease on the table of `key` in the request's region, and returns its read index. Returns `None` unless
+    /// that is a quiet user table, and this store has the leader lease.
+    pub(in crate::service) fn grant_read_lease(&self, key: &[u8]) -> Option<u64> {
+        let (inner, leases, table) = (self.inner, &self.inner.caches.read_leases, user_table(key)?);
+        let limits = *leases.limits.lock();
+        // In this order, the snapshot has the writes of all commands before `oldest_command`.
+        let oldest_command = inner.latches.unfinished_commands().start;
+        let snapshot = inner.store.try_snapshot(&self.target)?.ok()?;
+        let leadership = Target { term: Some(snapshot.term), ..self.target };
+
+        let (mut watches, now) = (leases.watches.lock(), inner.clock.now());
+        if watches.len() >= MAX_WATCHES && !watches.contains_key(&table) {
+            return None;
+        }
+        leases.has_watches.store(true, Ordering::SeqCst);
+        let watch = watches.entry(table).or_default();
+        watch.last_request_at = now;
+        let period = watch.quiet_period.get_or_insert_with(|| QuietPeriod {
+            start: now,
+            first_command: inner.latches.unfinished_commands().end,
+            grants: BTreeMap::new(),
+        });
+        if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command {
+            return None;
+        }
+        // Check again under the mutex, so that the handover after a leader transfer cannot miss this lease.
+        inner.store.leased(&leadership)?;
+        let previous = period.grants.get(&leadership.region).filter(|grant| grant.leadership == leadership);
+        let read_index = previous.map_or(snapshot.applied, |grant| grant.read_index);
+        period.grants.insert(leadership.region, Grant { leadership, read_index, granted_at: now });
+        watch.leases_end = Some(now + LEASE_WITH_DRIFT);
+        Some(read_index.0)
+    }
+
+    /// Waits until this store has no read lease on the tables of `keys`. The caller must hold a latch guard, and none
+    /// is granted while it does.
+    pub(in crate::service) async fn wait_for_read_leases(&self, keys: &[Bytes]) -> Result<(), RegionError> {
+        self.wait_for_tables(self.inner.caches.read_leases.tables_of(keys)).await
+    }
+
+    /// Like [`Self::wait_for_read_leases`], for all tables in `range`.
+    pub(in crate::service) async fn wait_for_read_leases_in(&self, range: &KeyRange) -> Result<(), RegionError> {
+        self.wait_for_tables(self.inner.caches.read_leases.tables_in(range)).await
+    }
+
+    async fn wait_for_tables(&self, tables: Vec<u32>) -> Result<(), RegionError> {
+        loop {
+            let rest = self.inner.stop_read_leases(&tables);
+            if rest.is_zero() {
+                return Ok(());
+            }
+            // A timer may round a very short pause down to none.
+            let timer = self.inner.clock.sleep(rest.max(Duration::from_millis(1)));
+            self.before_deadline("waiting for read leases", timer).await?;
+        }
+    }
+
+    /// Stops the leases in `range` for a write that must not wait, because it holds all latches. Fails with
+    /// `ServerBusy` while a lease of this or an earlier leader may be in use.
+    pub(in crate::service) fn check_read_leases(
+        &self,
+        snapshot: &RegionSnapshot,
+        range: &KeyRange,
+    ) -> Result<(), RegionError> {
+        let rest = self.inner.stop_read_leases(&self.inner.caches.read_leases.tables_in(range));
+        if rest.is_zero() && !self.is_in_grace_period(snapshot) {
+            return Ok(());
+        }
+        let busy = RegionError::server_busy("", LEASE_WITH_DRIFT.as_millis() as u64 + 1);
+        Err(RegionError { message: "the range may have read leases".into(), ..busy })
+    }
+}
