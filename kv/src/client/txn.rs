@@ -182,6 +182,8 @@ pub(crate) struct State {
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted_keys: Reinsertions,
+    /// Whether [`Txn::try_omit_insert_lock`] has succeeded.
+    pub(crate) has_unlocked_inserts: bool,
     pub(crate) speculative_read: Option<SpeculativeRead>,
     /// Set while a statement runs speculatively.
     pub(super) speculation: Option<Box<SpeculationLog>>,

@@ -426,3 +426,54 @@ async fn showing_an_undecided_commit_is_found() {
     let plant = PlantedSlot::of(crate::planted::Planted::ShowUndecidedCommit);
     assert_eq!(is_commit_visible_before_replication(plant, false).await, [true; 2]);
 }
+
+#[tokio::test]
+async fn a_row_is_new_only_if_its_key_was_free_since_the_start() {
+    let local = start_store();
+    write(&local.client, &[("deleted", "1"), ("replaced", "1")]).await;
+    let (txn, other) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    other.delete(b("deleted")).unwrap();
+    commit(&other).await.unwrap();
+    let keys = ["new", "deleted", "replaced", "undone", "unlocked"].map(b);
+    txn.lock_rows(&keys[..4], &RowLock { absent: true, ..lock(RowLockMode::KeyWrite) }).await.unwrap();
+    txn.delete(b("replaced")).unwrap();
+    keys.iter().for_each(|key| txn.insert(key.clone(), b("2")).unwrap());
+    txn.delete(b("undone")).unwrap();
+    assert_eq!(keys.map(|key| txn.is_new_row(&key)), [true, false, false, false, false]);
+}
+
+/// Inserts a duplicate as after a look at a lagging replica. Returns whether locking the row reports it.
+async fn finds_unlocked_duplicate(plant: PlantedSlot) -> bool {
+    let local = LocalKv::start_with(&[], None, ClientConfig { plant, ..ClientConfig::default() });
+    write(&local.client, &[("a", "1")]).await;
+    let txn = local.client.begin().await.unwrap();
+    txn.inner.state.lock().has_unlocked_inserts = true;
+    txn.insert(b("a"), b("2")).unwrap();
+    txn.insert(b("b"), b("2")).unwrap();
+    assert_eq!(update(&txn, &["b"]).await, Ok(single_value("2")));
+    update(&txn, &["a"]).await == Err(Error::AlreadyExists { key: b("a") })
+}
+
+#[tokio::test]
+async fn an_unlocked_duplicate_cannot_be_changed() {
+    assert!(finds_unlocked_duplicate(PlantedSlot::default()).await);
+    #[cfg(feature = "planted-bugs")]
+    assert!(!finds_unlocked_duplicate(PlantedSlot::of(crate::planted::Planted::TrustUnlockedInsert)).await);
+}
+
+#[tokio::test]
+async fn the_leader_locks_the_first_free_candidates_and_no_others() {
+    let local = start_store();
+    write(&local.client, &["a", "e", "f", "g", "h", "i", "k"].map(|key| (key, key))).await;
+    let (holder, txn) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    update(&holder, &["h", "k"]).await.unwrap();
+    let skip = RowLock { on_locked: OnLocked::Skip, ..lock(RowLockMode::Update) };
+    let values = |rows: Vec<crate::LockedRow>| Vec::from_iter(rows.into_iter().map(|row| row.value));
+    let rows = txn.lock_first_free(&["k", "i", "j", "h", "g", "e", "f"].map(b), 2, &skip).await.unwrap();
+    assert_eq!(values(rows), [None, Some(b("i")), None, None, Some(b("g"))]);
+    let rows = txn.lock_first_free(&["k", "h", "a", "e"].map(b), 1, &skip).await.unwrap();
+    assert_eq!(values(rows), [None, None], "a candidate in another region is not passed over");
+    let rows = holder.lock_rows(&["e", "f", "g", "i"].map(b), &skip).await.unwrap();
+    assert_eq!(values(rows), [Some(b("e")), Some(b("f")), None, None]);
+    commit(&txn).await.unwrap();
+}

@@ -137,8 +137,9 @@ impl RequestContext<'_> {
         if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
             check_keys(&snapshot.region, [key.as_ref()])?;
             let reader = self.reader(&snapshot);
-            if let (Ok(None), Ok((commit_ts, Some(value)))) = (reader.lock(key), reader.newest_value(key)) {
-                (response.pairs, response.commit_ts) = (vec![KeyValue { key: key.clone(), value }], commit_ts.0);
+            if let (Ok(None), Ok((commit_ts, value))) = (reader.lock(key), reader.newest_value(key)) {
+                (response.commit_ts, response.is_absent) = (commit_ts.0, value.is_none());
+                response.pairs.extend(value.map(|value| KeyValue { key: key.clone(), value }));
             }
         }
         let mut reply = reply(Body::Get(response));

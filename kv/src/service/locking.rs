@@ -102,8 +102,37 @@ pub(super) fn lock_scope_of(snapshot: &RegionSnapshot) -> LockScope {
 
 impl RequestContext<'_> {
     pub(super) async fn lock_rows(&self, mut request: LockRowsRequest) -> Result<Reply, RegionError> {
-        let response = self.lock_and_read(&mut request).await?;
+        let response = match request.limit {
+            0 => self.lock_and_read(&mut request).await?,
+            _ => Box::pin(self.lock_first_free(&mut request)).await?,
+        };
         Ok(reply(Body::LockRows(LockRowsResponse { snapshot_ts: request.snapshot_ts, ..response })))
+    }
+
+    /// Locks the first `request.limit` rows that are free and exist. Each step tries only as many keys as rows are
+    /// missing, so no further row is locked even for a moment.
+    async fn lock_first_free(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
+        let mut candidates = std::mem::take(&mut request.keys).into_iter().take(MAX_LOCK_KEYS);
+        let (mut response, mut missing) = (LockRowsResponse::default(), request.limit as usize);
+        loop {
+            let keys = Vec::from_iter(candidates.by_ref().take(missing));
+            if keys.is_empty() {
+                return Ok(response);
+            }
+            request.keys.clone_from(&keys);
+            request.keys.sort_unstable();
+            let step = self.lock_and_read(request).await?;
+            if step.rows.len() != keys.len() || (!response.rows.is_empty() && step.term != response.term) {
+                return Ok(LockRowsResponse { waiting: true, ..Default::default() });
+            }
+            (response.region_id, response.term) = (step.region_id, step.term);
+            for key in &keys {
+                let row = &step.rows[request.keys.partition_point(|other| other < key)];
+                // The client follows a row that has moved, and locks it under its new key.
+                missing -= usize::from(row.exists || row.row_end.as_ref().is_some_and(|end| end.moved));
+                response.rows.push(row.clone());
+            }
+        }
     }
 
     async fn lock_and_read(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {

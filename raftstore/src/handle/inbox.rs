@@ -33,7 +33,7 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
         later.get_or_insert_default();
         outermost
     });
-    let _wake = outermost.then_some(WakeGuard);
+    let _wake = if outermost { Some(WakeGuard) } else { None };
     send()
 }
 

@@ -14,7 +14,7 @@
 //! mode locally, without a message to another node.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
     fmt,
     num::NonZeroUsize,
     sync::{
@@ -33,7 +33,9 @@ use catalog::{
     shared_map::SharedMap,
     store::sequence::{self as store, Draw},
     table_locks::Mode,
+    types::Datum,
 };
+use futures::future::join_all;
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -308,6 +310,37 @@ impl Sequences {
             self.session_values.lock().prefetched.insert(sequence.id, batch);
         }
         Ok(())
+    }
+
+    /// Calls `nextval` for each entry of `rows`, in their order, and asks all sequences in one round trip. Fails as
+    /// [`Sequences::next`] does; the other sequences may have advanced then.
+    pub async fn next_for_rows(&self, rows: &[Vec<Sequence>]) -> SqlResult<Vec<Vec<Datum>>> {
+        let mut counts: BTreeMap<u32, (Sequence, usize)> = BTreeMap::new();
+        for row in rows {
+            for sequence in row {
+                match counts.entry(sequence.id) {
+                    Entry::Occupied(entry) => entry.into_mut().1 += 1,
+                    Entry::Vacant(entry) => {
+                        self.check_writable(sequence, "nextval()")?;
+                        entry.insert((self.lock(sequence, Mode::RowExclusive).await?, 1));
+                    }
+                }
+            }
+        }
+        let draws = Vec::from_iter(counts.values().map(|(sequence, count)| self.next_values(sequence, *count)));
+        let (results, mut values) = (join_all(draws).await, BTreeMap::new());
+        for (id, result) in counts.keys().zip(results) {
+            values.insert(*id, result?.into_iter());
+        }
+        // The draws end in any order.
+        if let Some(last) = rows.iter().flatten().next_back() {
+            self.session_values.lock().current.last_sequence_id = Some(last.id);
+        }
+        let mut next = |sequence: &Sequence| {
+            let value = values.get_mut(&sequence.id).and_then(|values| values.next());
+            value.map(Datum::Int8).ok_or_else(|| SqlError::internal("nothing was drawn"))
+        };
+        rows.iter().map(|row| row.iter().map(&mut next).collect::<SqlResult<Vec<Datum>>>()).collect()
     }
 
     async fn next_values(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {

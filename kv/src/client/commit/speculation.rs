@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use proto::{
     Timestamp,
-    wire::{GetRequest, Mutation, kv_request::Body, kv_response},
+    wire::{GetRequest, GetResponse, Mutation, kv_request::Body, kv_response},
 };
 use raftstore::Instant;
 
@@ -77,11 +77,17 @@ impl SpeculativeRead {
 impl Client {
     /// Returns the newest value of `key` in this node's replica, and its commit timestamp.
     async fn read_stale_version(&self, route: &Route, key: &Bytes) -> Option<(Bytes, Timestamp)> {
+        let mut response = self.read_own_replica(route, key).await?;
+        Some((response.pairs.pop()?.value, Timestamp(response.commit_ts)))
+    }
+
+    /// Returns what this node's replica knows of `key`, which may be stale.
+    pub(in crate::client) async fn read_own_replica(&self, route: &Route, key: &Bytes) -> Option<GetResponse> {
         let store = self.inner.rpc.local_store().filter(|store| route.region.peer_on(*store).is_some())?;
         let body = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
         let request = self.request(route, body, self.inner.config.operation_timeout, ReadSource::Nearest);
         match self.inner.rpc.call(store, request).await.ok()?.response.body? {
-            kv_response::Body::Get(mut response) => Some((response.pairs.pop()?.value, Timestamp(response.commit_ts))),
+            kv_response::Body::Get(response) => Some(response),
             _ => None,
         }
     }

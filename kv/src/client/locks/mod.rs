@@ -6,3 +6,5 @@ pub(super) mod lock_leases;
 mod lock_packs;
 pub(super) mod resolver;
 pub(super) mod row_locks;
+mod skip_locked;
+mod unlocked_inserts;

@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// Maximum number of rows in one request.
-const MAX_KEYS: usize = 1024;
+pub(super) const MAX_KEYS: usize = 1024;
 /// A call that locks many rows pauses after this many, to check whether the locks take too much memory.
 const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
 /// Maximum bytes of the statement text that a lock request carries, for lock listings and deadlock reports.
@@ -319,6 +319,7 @@ impl Txn {
             }
         }
         let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
+        self.check_unlocked_inserts(keys, &rows)?;
         if let Some(substitute) = &self.substitute {
             let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
             newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));
@@ -511,6 +512,7 @@ impl Txn {
             held: held_keys,
             downgrades,
             snapshot_ts,
+            limit: 0,
         })
     }
 

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proto::{
     KeyRange, LogIndex, RegionId, Timestamp,
-    keyspace::{FIRST_USER_TABLE, split_prefix},
+    keyspace::user_table,
     version::Feature,
     wire::{self, FollowerProgress, RowLockMode, kv_request::Body, kv_response},
 };
@@ -151,7 +151,7 @@ impl Txn {
     /// has a committed row (`true`) or has none (`false`). It stays valid if another transaction updates that row.
     pub fn defer_locks(&self, keys: &[Bytes], lock: &RowLock, assumed_row: Option<bool>) -> Result<(), Error> {
         // The rows of system tables are queues, whose users rely on waiting.
-        let is_user_key = |key: &Bytes| split_prefix(key).is_some_and(|(_, table, ..)| table >= FIRST_USER_TABLE);
+        let is_user_key = |key: &Bytes| user_table(key).is_some();
         self.with_log(|log| {
             let RowLock { mode, absent, .. } = *lock;
             log.locks.extend(keys.iter().map(|key| DeferredLock { key: key.clone(), mode, absent, assumed_row }));

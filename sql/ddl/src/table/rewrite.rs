@@ -354,7 +354,10 @@ impl<'a> RowCopier<'a> {
                 }
             }
             let txn = client.begin().await?;
-            self.target.insert(&txn, &rows, &[], self.write_options(ConflictCheck::Read)).await.map_err(not_created)?;
+            self.target
+                .insert(&txn, &rows, &Default::default(), self.write_options(ConflictCheck::Read))
+                .await
+                .map_err(not_created)?;
             commit(&txn).await?;
         }
         *copied = now;

@@ -2,6 +2,9 @@
 //!
 //! Rows are locked in input order, and never more of them than the parent node is certain to read. One request locks a
 //! batch of rows, and stops at the first row that another transaction has locked.
+//!
+//! SKIP LOCKED under a LIMIT reads spare rows if their leader is remote. The leader locks the first free ones, so the
+//! rows that other workers hold cost no round trips.
 
 use std::collections::VecDeque;
 
@@ -9,7 +12,7 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use pg::tree::{LockStrength, WaitPolicy};
-use planner::plan::{LockRows, LockedTable};
+use planner::plan::{LockReadAhead, LockRows, LockedTable};
 use proto::KeyRange;
 use table::{
     codec::key::prefix_end,
@@ -19,6 +22,11 @@ use table::{
 
 use super::row_buffer::{BATCH_ROWS, RowBuffer, recheck, row_address};
 use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
+
+/// The spare rows in the first request of SKIP LOCKED, for each wanted row.
+const SPARE_ROWS_PER_ROW: usize = 16;
+/// The maximum number of spare rows in that first request. Later ones have up to [`BATCH_ROWS`].
+const MAX_FIRST_SPARE_ROWS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct LockRowsState {
@@ -30,6 +38,8 @@ pub(super) struct LockRowsState {
     rows_wanted: u64,
     /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     batch_size: usize,
+    /// The number of rows that SKIP LOCKED reads beyond `rows_wanted`. It doubles whenever they run out.
+    spare_rows: usize,
     /// Whether a FOR KEY SHARE request has had to wait for another transaction. That transaction may have changed the
     /// row's key, so the newest version of the row must then be read.
     has_waited: bool,
@@ -38,8 +48,7 @@ pub(super) struct LockRowsState {
 impl Operator for LockRowsState {
     type Node = LockRows;
 
-    fn rescan(&mut self, node: NodeRef<LockRows>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        self.rows.rescan(demand.loose());
+    fn rescan(&mut self, node: NodeRef<LockRows>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.lock_results.clear();
         self.batch_size = BATCH_ROWS;
         self.rows_wanted = match demand {
@@ -47,13 +56,22 @@ impl Operator for LockRowsState {
             Demand::AtMost(rows) if node.is_batched => rows,
             _ => 0,
         };
+        self.spare_rows = 0;
+        if node.read_ahead == LockReadAhead::Always
+            && let Some(table) = node.tables.first().and_then(|table| table.members.values().next())
+        {
+            self.begin_read_ahead(execution.state.reader.main(), &table.rows().start);
+        }
+        self.rows.rescan(demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.spare_rows as u64)));
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<LockRows>, execution: &mut Execution) -> SqlResult<bool> {
         let session = execution.write_session()?;
         loop {
-            if self.lock_results.is_empty() && self.rows_wanted > 1 {
+            if self.lock_results.is_empty() && self.spare_rows > 0 {
+                self.lock_first_free(&node, &session, execution)?;
+            } else if self.lock_results.is_empty() && self.rows_wanted > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
             if !self.rows.next(&node.input, execution)? {
@@ -63,25 +81,54 @@ impl Operator for LockRowsState {
                 self.rows_wanted = self.rows_wanted.saturating_sub(1);
                 return Ok(true);
             }
+            if self.spare_rows == 0
+                && node.read_ahead != LockReadAhead::Never
+                && let [table] = &node.tables[..]
+                && let pg::Value::Bytea(key) = execution.get(table.row.key)
+            {
+                self.begin_read_ahead(session.reader.main(), key);
+            }
         }
     }
 }
 
 impl LockRowsState {
+    /// Turns the spare rows on, if the node is under a LIMIT and another node leads `key`.
+    fn begin_read_ahead(&mut self, txn: &Txn, key: &[u8]) {
+        if self.rows_wanted < BATCH_ROWS as u64 && txn.client().is_remote(key) && txn.may_read_lock_candidates() {
+            self.spare_rows = MAX_FIRST_SPARE_ROWS.min(SPARE_ROWS_PER_ROW * self.rows_wanted as usize);
+        }
+    }
+
+    fn lock_first_free(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
+        let ([table], limit) = (&node.tables[..], self.rows_wanted as usize) else { return Ok(()) };
+        self.rows.fill(&node.input, execution, BATCH_ROWS.min(limit + self.spare_rows));
+        self.rows.check_interruption()?;
+        let keys = Vec::from_iter((0..self.rows.len()).map_while(|row| self.batch_key(node, table, row, session)));
+        let rows =
+            execution.wait(session.reader.main().lock_first_free(&keys, limit, &lock_request(table, session)))?;
+        if rows.len() == self.rows.len() {
+            self.spare_rows = BATCH_ROWS.min(2 * self.spare_rows);
+        }
+        self.lock_results.extend(rows.into_iter().map(Some));
+        Ok(())
+    }
+
+    /// Returns the key that the buffered row at index `row` has in `table`, if a batched request can lock it.
+    fn batch_key(&self, node: &LockRows, table: &LockedTable, row: usize, session: &WriteSession) -> Option<Bytes> {
+        let value = |column| self.rows.value(&node.input, row, column);
+        let (oid, key) = row_address(value(table.row.table_oid), value(table.row.key))?;
+        let txn = session.reader.txn(table.members.get(&oid)?.storage_id);
+        (!is_dead(&key) && std::ptr::eq(txn, session.reader.main())).then_some(key)
+    }
+
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
         let count = self.rows_wanted.min(self.batch_size as u64) as usize;
         self.rows.fill(&node.input, execution, count);
         let (txn, mut requests, mut places) = (session.reader.main(), Vec::new(), Vec::new());
         let parts = self.rows.len().min(count) * node.tables.len();
         for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
-            let value = |column| self.rows.value(&node.input, place / node.tables.len(), column);
-            if let Some((oid, key)) = row_address(value(table.row.table_oid), value(table.row.key))
-                && !is_dead(&key)
-                && table
-                    .members
-                    .get(&oid)
-                    .is_some_and(|member| std::ptr::eq(session.reader.txn(member.storage_id), txn))
-            {
+            if let Some(key) = self.batch_key(node, table, place / node.tables.len(), session) {
                 requests.push((key, lock_mode(table)));
                 places.push(place);
             }

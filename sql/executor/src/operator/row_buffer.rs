@@ -63,6 +63,12 @@ impl RowBuffer {
         self.last = self.rows.back().cloned();
     }
 
+    /// Fails if the read-ahead was stopped by an error that does not belong to a row, such as a cancel request. Call
+    /// it if the buffer may never be read to its end.
+    pub fn check_interruption(&mut self) -> SqlResult<()> {
+        self.error.take_if(|error| !pg::host::is_about_row(error.sqlstate.0)).map_or(Ok(()), Err)
+    }
+
     /// Returns the value of `column` in the buffered row at index `row`.
     pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
         input.output.iter().position(|candidate| *candidate == column).map_or(&Value::Null, |at| &self.rows[row][at])

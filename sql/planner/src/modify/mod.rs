@@ -17,15 +17,16 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     WriteKind,
-    tree::{Expr, MatchKind, MergeCommand, Query, WriteClause},
+    tree::{Expr, MatchKind, MergeCommand, Query, WaitPolicy, WriteClause},
 };
 
 use crate::{
     access::TableRelation,
     cost,
+    expression::has_subplan,
     plan::{
-        Branch, ColumnId, LockRows, LockedTable, ModifyTable, Node, NodeKind, OldRow, RecheckStep, ResultRelation,
-        RowIdentity, Scalar, ScanColumn, WriteAction, WriteCommand,
+        Access, Branch, ColumnId, LockReadAhead, LockRows, LockedTable, ModifyTable, Node, NodeKind, OldRow,
+        RecheckStep, ResultRelation, RowIdentity, Scalar, ScanColumn, WriteAction, WriteCommand,
     },
     source::{QueryPlanner, RowMark, WriteSource},
     state::PlannerState,
@@ -208,8 +209,33 @@ pub(crate) fn lock_rows(
     };
     let tables = marks.into_iter().map(locked).collect::<SqlResult<Vec<_>>>()?;
     let estimate = cost::per_row(input.estimate, LOCK_COST * tables.len() as f64, input.estimate.rows);
-    let is_batched = !relation::function_effects(state).is_volatile;
-    Ok(Node::new(NodeKind::LockRows(LockRows { input, tables, recheck, is_batched }), estimate))
+    let effects = relation::function_effects(state);
+    let is_batched = !effects.is_volatile;
+    let read_ahead = match &tables[..] {
+        [only] if only.wait == WaitPolicy::Skip && is_batched && !effects.calls_users => read_ahead_of(state, &input),
+        _ => LockReadAhead::Never,
+    };
+    Ok(Node::new(NodeKind::LockRows(LockRows { input, tables, recheck, is_batched, read_ahead }), estimate))
+}
+
+/// Returns when rows of `node` may be read that nobody needs. It must lock nothing, and keep nothing that the ignored
+/// error of such a row could leave incomplete.
+fn read_ahead_of(state: &PlannerState<'_>, node: &Node) -> LockReadAhead {
+    let of_node = match &*node.kind {
+        // Such a sort reads its whole input in any case.
+        NodeKind::Sort(sort) if sort.presorted == 0 => return LockReadAhead::Always,
+        _ if node.exprs().into_iter().any(|expr| has_subplan(expr) || state.estimator.is_volatile(expr)) => {
+            LockReadAhead::Never
+        }
+        NodeKind::Scan(scan) if matches!(scan.access, Access::Nearest(_)) => LockReadAhead::Never,
+        NodeKind::Scan(scan) if scan.filter.is_empty() => LockReadAhead::Always,
+        NodeKind::Project(_) => LockReadAhead::Always,
+        NodeKind::Scan(_) | NodeKind::Filter(_) | NodeKind::Sort(_) | NodeKind::Append(_) | NodeKind::NestedLoop(_) => {
+            LockReadAhead::AfterSkip
+        }
+        _ => LockReadAhead::Never,
+    };
+    node.inputs().into_iter().map(|input| read_ahead_of(state, input)).fold(of_node, Ord::min)
 }
 
 fn row_identity(table: TableRelation) -> SqlResult<RowIdentity> {

@@ -43,6 +43,19 @@ pub struct LockRows {
     /// Whether rows may be read ahead and locked in batches. False if the statement calls a volatile function, which
     /// could notice the early locks.
     pub is_batched: bool,
+    /// When SKIP LOCKED may read rows beyond its LIMIT.
+    pub read_ahead: LockReadAhead,
+}
+
+/// When SKIP LOCKED may read more rows than it needs, so that a remote leader can choose the free ones among them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LockReadAhead {
+    /// Something could notice the further rows.
+    Never,
+    /// Once a row was skipped, because the search for further rows may be long.
+    AfterSkip,
+    /// From the first request on.
+    Always,
 }
 
 /// A table whose rows a locking clause such as FOR UPDATE locks.

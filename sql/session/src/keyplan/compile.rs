@@ -1,7 +1,7 @@
 //! Compiles simple statements to key plans: direct key accesses that bypass the planner. Pure logic, without I/O.
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, Sequence, Table,
     descriptor::IndexColumn,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
@@ -339,13 +339,8 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
     }
     let columns = insert_columns(&table, &insert.columns)?;
     let mut compiler = Compiler::drawing(catalog, params);
-    let mut draws = Vec::new();
     let rows = match &insert.source {
-        None => {
-            let row = insert_row(&mut compiler, &table, &[], &[])?;
-            draws.push(compiler.take_draws());
-            vec![row]
-        }
+        None => vec![insert_row(&mut compiler, &table, &[], &[], true)?],
         Some(query) => {
             identity::check_source(query, &table, &columns)?;
             let bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
@@ -361,14 +356,12 @@ fn compile_insert(insert: &Insert, catalog: &CatalogSnapshot, params: StatementI
             if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
                 return Err(CompileError::Unknown);
             }
-            let mut rows = Vec::with_capacity(values.rows.len());
-            for row in &values.rows {
-                rows.push(insert_row(&mut compiler, &table, &columns, row)?);
-                draws.push(compiler.take_draws());
-            }
-            rows
+            let is_single = values.rows.len() == 1;
+            let rows = values.rows.iter().map(|row| insert_row(&mut compiler, &table, &columns, row, is_single));
+            rows.collect::<Result<Vec<_>>>()?
         }
     };
+    let (rows, mut draws): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     let params = compiler.params;
     let (returning, params) = returning(&table, alias(insert), insert.returning.as_deref(), params)?;
     if draws.iter().all(Vec::is_empty) {
@@ -395,20 +388,35 @@ pub fn returning(
     Ok((Some(projection), compiler.params))
 }
 
-fn insert_row(compiler: &mut Compiler<'_>, table: &Table, columns: &[usize], row: &[Expr]) -> Result<Vec<Scalar>> {
+/// Compiles a row of VALUES. Also returns the sequences of its `nextval` calls, in PostgreSQL's order.
+fn insert_row(
+    compiler: &mut Compiler<'_>,
+    table: &Table,
+    columns: &[usize],
+    row: &[Expr],
+    is_single: bool,
+) -> Result<(Vec<Scalar>, Vec<Sequence>)> {
     if row.len() > columns.len() {
         return Err(SqlError::syntax("INSERT has more expressions than target columns").into());
     }
     // Columns without a value get their defaults. The caller has already refused a column list longer than the row.
-    let mut values: Vec<Option<Scalar>> = vec![None; table.columns.len()];
-    for (at, expr) in columns.iter().zip(row) {
-        let column = &table.columns[*at];
-        if !is_default(expr) {
-            values[*at] = Some(compiler.assigned(expr, column.column_type, &column.name)?);
+    let mut cells = Vec::from_iter(columns.iter().copied().zip(row.iter().map(Some)));
+    cells.extend((0..table.columns.len()).filter(|at| !columns[..row.len()].contains(at)).map(|at| (at, None)));
+    let mut values = vec![Scalar::Literal(Datum::Null); cells.len()];
+    loop {
+        for &(at, expr) in &cells {
+            values[at] = match expr.filter(|expr| !is_default(expr)) {
+                Some(expr) => compiler.assigned(expr, table.columns[at].column_type, &table.columns[at].name)?,
+                None => compile_default(compiler, table, at)?,
+            };
         }
+        let draws = compiler.take_draws();
+        if !is_single || draws.len() < 2 || cells.is_sorted_by_key(|cell| cell.0) {
+            return Ok((values, draws));
+        }
+        // A single row is analysed in the order of its list, but evaluated in the order of the table's columns.
+        cells.sort_by_key(|cell| cell.0);
     }
-    let value = |(at, value): (usize, Option<Scalar>)| value.map_or_else(|| compile_default(compiler, table, at), Ok);
-    values.into_iter().enumerate().map(value).collect()
 }
 
 /// Compiles a column's default: the next value of its sequence if it has one, and otherwise its DEFAULT expression.

@@ -13,7 +13,7 @@ use syntax::scalar::Env;
 use table::{
     constraint::{ConstraintEnforcer, ConstraintState, EventQueue, RowChange},
     reader::Reader,
-    write::{ConflictCheck, RowIds, RowLocking, WriteOptions},
+    write::{ConflictCheck, InsertLocks, RowIds, RowLocking, Target, WriteOptions},
 };
 
 /// The context in which a key plan (a statement compiled to direct key accesses) runs.
@@ -62,12 +62,14 @@ impl ExecutionState<'_> {
         };
         WriteOptions { conflict_check, settings: self.settings, plant: self.plant }
     }
-    /// Returns the keys of the parent rows to lock together with the unique keys of these new rows.
-    pub fn remote_parents(&self, table: &Table, rows: &[Vec<Datum>]) -> Vec<bytes::Bytes> {
-        let applies = self.locking(table.storage_id).is_some() && rows.len() <= table::write::MAX_ROWS_WITH_PARENTS;
-        let Some(state) = self.links.as_ref().filter(|_| applies) else { return Vec::new() };
-        let enforcer = ConstraintEnforcer { reader: &self.reader, state };
-        rows.iter().flat_map(|row| enforcer.remote_parents(table, row)).map(|(_, key)| key).collect()
+    /// Returns how the foreign keys of these new rows save lock requests.
+    pub async fn insert_locks(&self, target: &Target, rows: &[Vec<Datum>]) -> InsertLocks {
+        match (&self.links, self.locking(target.table.storage_id)) {
+            (Some(state), Some(_)) => {
+                ConstraintEnforcer { reader: &self.reader, state }.insert_locks(target, rows).await
+            }
+            _ => InsertLocks::default(),
+        }
     }
 
     /// Enforces foreign keys and deferrable constraints for `count` written rows. `change(i)` returns the i-th change.

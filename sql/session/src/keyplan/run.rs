@@ -4,7 +4,6 @@ use std::{future::Future, sync::Arc};
 
 use bytes::Bytes;
 use catalog::{
-    Sequence,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
@@ -305,7 +304,7 @@ pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows>
 async fn run_insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
-    let drawn = take_sequence_values(plan, work).await?;
+    let drawn = work.sequences.next_for_rows(&plan.draws).await?;
     for (at, scalars) in plan.rows.iter().enumerate() {
         let env = work.env(drawn.get(at).map_or(&[], Vec::as_slice));
         let mut row = scalars.iter().map(|scalar| scalar.eval(&env)).collect::<SqlResult<Vec<Datum>>>()?;
@@ -315,36 +314,11 @@ async fn run_insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<R
         rows.push(row);
     }
     let txn = work.reader.txn(plan.target.table.storage_id);
-    let parents = work.remote_parents(&plan.target.table, &rows);
-    plan.target.insert(txn, &rows, &parents, work.options(plan.target.table.storage_id)).await?;
+    let locks = work.insert_locks(&plan.target, &rows).await;
+    plan.target.insert(txn, &rows, &locks, work.options(plan.target.table.storage_id)).await?;
     work.reader.wrote(Counter::Inserted, &plan.target.table, rows.len());
     work.enforce_constraints(&plan.target.table, rows.len(), |at| RowChange::Insert(&rows[at])).await?;
     eval_returning(plan.returning.as_ref(), &rows, work)
-}
-
-/// Takes the sequence values for all rows of an INSERT, with one call per sequence.
-async fn take_sequence_values(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Vec<Vec<Datum>>> {
-    let mut drawn: Vec<Vec<Datum>> = plan.draws.iter().map(|row| vec![Datum::Null; row.len()]).collect();
-    let mut sequences: Vec<&Sequence> = Vec::new();
-    for sequence in plan.draws.iter().flatten() {
-        if !sequences.iter().any(|listed| listed.id == sequence.id) {
-            sequences.push(sequence);
-        }
-    }
-    for sequence in sequences {
-        let places: Vec<(usize, usize)> = plan
-            .draws
-            .iter()
-            .enumerate()
-            .flat_map(|(at, row)| row.iter().enumerate().map(move |(place, sequence)| (at, place, sequence.id)))
-            .filter(|(_, _, id)| *id == sequence.id)
-            .map(|(at, place, _)| (at, place))
-            .collect();
-        for ((at, place), value) in places.iter().zip(work.sequences.next(sequence, places.len()).await?) {
-            drawn[*at][*place] = Datum::Int8(value);
-        }
-    }
-    Ok(drawn)
 }
 
 fn eval_returning(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &ExecutionState<'_>) -> SqlResult<Rows> {

@@ -31,22 +31,33 @@ pub struct WriteOptions<'a> {
     pub plant: PlantedSlot,
 }
 
+/// How the foreign keys of a few new rows save lock requests.
+#[derive(Default)]
+pub struct InsertLocks {
+    /// These become the [`PendingKeys::parent_keys`] of the last rows.
+    pub(crate) parent_keys: Vec<Bytes>,
+    /// The primary keys that need no lock; see [`Txn::try_omit_insert_lock`].
+    pub(crate) omitted_keys: Vec<Bytes>,
+}
+
 impl Target {
     /// Inserts rows. A duplicate key fails with 23505: immediately, or at commit with `ConflictCheck::AtCommit`.
-    /// `parent_keys` become the [`PendingKeys::parent_keys`] of the last rows.
     pub async fn insert(
         &self,
         txn: &Txn,
         rows: &[Vec<Datum>],
-        parent_keys: &[Bytes],
+        locks: &InsertLocks,
         options: WriteOptions<'_>,
     ) -> SqlResult<()> {
         let insert = |writer: &mut RowWriter<'_>, at: usize| {
             self.check_row(&rows[at], options.settings)?;
             if at + 1 == rows.len() {
-                writer.pending.parent_keys = parent_keys.to_vec();
+                writer.pending.parent_keys = locks.parent_keys.clone();
             }
-            writer.insert(&rows[at], &[]).map(|_| heap_bytes(&rows[at]))
+            // Large rows can spill within the batch, and the buffer then misses their duplicates.
+            let is_early = !locks.omitted_keys.is_empty() && !txn.has_spilled();
+            let reserved: &[Bytes] = if is_early { &locks.omitted_keys } else { &[] };
+            writer.insert(&rows[at], reserved).map(|_| heap_bytes(&rows[at]))
         };
         self.write_each(txn, rows.len(), options, insert).await
     }

@@ -26,7 +26,7 @@ mod row_writer;
 pub mod speculation;
 pub mod target;
 
-pub use batch::WriteOptions;
+pub use batch::{InsertLocks, WriteOptions};
 pub use bulk::BulkWriter;
 pub use locking::{ConflictCheck, Isolation, RowLocking};
 pub use pending_keys::{MAX_ROWS_WITH_PARENTS, PendingKeys};

@@ -84,8 +84,8 @@ impl<'a> RowWriter<'a> {
         }
     }
 
-    /// Inserts a row and returns its key. `reserved` lists unique keys that the caller has already locked and found
-    /// unused, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
+    /// Inserts a row and returns its key. `reserved` lists unique keys that the caller has already found unused and
+    /// protected, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
         let (key, value) = (target.codec.key(row)?, self.encode_value(row)?);

@@ -5,5 +5,7 @@ mod planted;
 #[cfg(feature = "sql")]
 mod round_trips;
 mod runtime;
+#[cfg(feature = "sql")]
+mod saved_requests;
 mod suite;
 mod verify;

@@ -5,7 +5,7 @@
 //! These bugs need a timing that few seeds hit, so they are tested elsewhere:
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
-//! - `CheckLocksBeforeTimestamp` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
+//! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;

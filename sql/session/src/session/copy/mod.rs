@@ -534,7 +534,7 @@ async fn write_to_buffer(
     let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
     let options =
         WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };
-    access.guard().run(target.insert(&txn, rows, &[], options)).await
+    access.guard().run(target.insert(&txn, rows, &Default::default(), options)).await
 }
 
 fn no_copy_error() -> SqlError {

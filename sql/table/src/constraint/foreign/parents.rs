@@ -11,11 +11,14 @@ use catalog::{
 use futures::future::try_join_all;
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
 
-use super::{child_values, encode_lookup_key, encodings_of, parent_values, project_columns};
+use super::{child_values, encode_lookup_key, encodings_of, nondeterministic_collator, parent_values, project_columns};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
     constraint::{ConstraintEnforcer, Event, EventKind},
-    write::locking::{MAX_ROUNDS, moved_away, restless},
+    write::{
+        InsertLocks, MAX_ROWS_WITH_PARENTS, Target,
+        locking::{MAX_ROUNDS, moved_away, restless},
+    },
 };
 
 /// Looks up the parent rows of one foreign key.
@@ -225,6 +228,57 @@ impl ConstraintEnforcer<'_> {
                 .then_some((key.parent, row_key))
         };
         child.foreign_keys.iter().filter(|key| !key.is_deferrable()).filter_map(parent).collect()
+    }
+
+    /// Returns the parents to lock together with the unique keys of these new rows, and the primary keys that need no
+    /// lock because their parent is new too. Sends no request to another node, and reports no error.
+    pub async fn insert_locks(&self, target: &Target, rows: &[Vec<Datum>]) -> InsertLocks {
+        let mut locks = InsertLocks::default();
+        if rows.len() > MAX_ROWS_WITH_PARENTS {
+            return locks;
+        }
+        for row in rows {
+            locks.parent_keys.extend(self.remote_parents(&target.table, row).into_iter().map(|(_, key)| key));
+            if let Some((key, parent)) = self.remote_key_under_own_parent(target, row)
+                && Box::pin(self.reader.main().try_omit_insert_lock(&key, &parent)).await
+            {
+                locks.omitted_keys.push(key);
+            }
+        }
+        locks
+    }
+
+    /// If another node leads the primary key of a new row, returns that key, and the key of a parent that this
+    /// transaction has written and without which it cannot exist.
+    fn remote_key_under_own_parent(&self, target: &Target, row: &[Datum]) -> Option<(Bytes, Bytes)> {
+        let (txn, child) = (self.reader.main(), &target.table);
+        if self.state.replica || self.uses_txn_snapshot() || child.key.iter().any(|at| row[*at].is_null()) {
+            return None;
+        }
+        child.foreign_keys.iter().filter(|key| self.is_identifying(child, key)).find_map(|key| {
+            let row_key = target.codec.key(row).ok().filter(|row_key| txn.client().is_remote(row_key))?;
+            let parent = self.parent_row_key(child, key, &project_columns(row, &key.columns)).ok()??;
+            txn.own(&parent).is_some().then_some((row_key, parent))
+        })
+    }
+
+    /// Returns whether the primary key of `child` begins with the columns of `key`, and `key` holds at all times.
+    fn is_identifying(&self, child: &Table, key: &ForeignKeyDescriptor) -> bool {
+        let Some(prefix) = child.key.get(..key.columns.len()) else { return false };
+        let Some(parent) = self.state.catalog.by_id(key.parent) else { return false };
+        // Values that are equal in the child must have the same parent.
+        let is_in_prefix = |(at, referenced): (&usize, &usize)| {
+            let (from, to) = (child.columns[*at].column_type.pg_type, parent.columns[*referenced].column_type.pg_type);
+            prefix.contains(at)
+                && (from == to || (from.is_integer() && to.is_integer()))
+                && nondeterministic_collator(child, *at).is_none()
+        };
+        key.validated
+            && !key.is_deferrable()
+            && !child.family.keys_disabled
+            && !parent.family.keys_disabled
+            && parent.id != child.id
+            && key.columns.iter().zip(&key.referenced).all(is_in_prefix)
     }
 
     /// Returns whether the parent row `key` is missing, or `None` if only the store can tell. The answer is known

@@ -1,0 +1,96 @@
+//! SKIP LOCKED with a LIMIT: one request carries many candidates, and the leader locks the first ones that are free.
+//!
+//! A request ends before the first candidate in another region, which keeps the order of preference. It is never
+//! repeated, because a second attempt may choose other rows. After any trouble the candidates are released, and an
+//! ordinary request for the first ones follows.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proto::{
+    RegionId, Term,
+    version::Feature,
+    wire::{LockRowsRequest, kv_request::Body, kv_response},
+};
+
+use super::row_locks::{LockedRow, MAX_KEYS, RowLock};
+use crate::{
+    Error,
+    client::{Route, Txn, backoff::Backoff, route::AttemptOutcome},
+    row_locks::{LockScope, comes_with_lease},
+};
+
+impl Txn {
+    /// Returns whether a statement may read more rows than it needs, as candidates for [`Txn::lock_first_free`].
+    pub fn may_read_lock_candidates(&self) -> bool {
+        self.client().inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
+            && !self.is_serializable()
+            && !self.has_spilled()
+            && !self.is_speculating()
+            && self.substitute.is_none()
+    }
+
+    /// Locks at most `limit` rows: the first of `candidates` that are free and exist. `lock` must skip locked rows.
+    ///
+    /// Returns the results for a prefix of `candidates`, at least for the first `limit`. If too few of them are
+    /// locked, the caller goes on with the rest. Fails as [`Txn::lock_rows`] does.
+    pub async fn lock_first_free(
+        &self,
+        candidates: &[Bytes],
+        limit: usize,
+        lock: &RowLock,
+    ) -> Result<Vec<LockedRow>, Error> {
+        if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
+            let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
+            let (count, place) = (self.count_plain_candidates(&route, candidates)?, self.lock_place());
+            if count > limit {
+                match self.send_candidates(&route, &candidates[..count], limit, lock).await? {
+                    Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
+                    None => self.restore_locks(place).await,
+                }
+            }
+        }
+        self.lock_rows(&candidates[..limit.min(candidates.len())], lock).await
+    }
+
+    /// Counts the leading candidates that are distinct, lie in the region, and are neither locked nor written by this
+    /// transaction. The leader can tell by itself which of those count for the limit.
+    fn count_plain_candidates(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
+        let (state, mut earlier_keys) = (self.state()?, BTreeSet::new());
+        let plain = candidates.iter().take(MAX_KEYS).take_while(|&key| {
+            route.region.range.contains(key)
+                && state.locks.mode(key).is_none()
+                && state.newest_write(key).is_none()
+                && earlier_keys.insert(key)
+        });
+        Ok(plain.count())
+    }
+
+    /// Sends the request once. Returns `None` if it is unknown which of `keys` are locked.
+    async fn send_candidates(
+        &self,
+        route: &Route,
+        keys: &[Bytes],
+        limit: usize,
+        lock: &RowLock,
+    ) -> Result<Option<Vec<LockedRow>>, Error> {
+        let (client, timeout) = (self.read_client(), Backoff::ROUTING.attempt_timeout());
+        self.keep_alive();
+        self.state()?.locks.record_request(keys, lock.mode, route.store);
+        let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
+        let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
+        let lease_start = comes_with_lease(lock.mode).then(|| client.inner.clock.now());
+        let AttemptOutcome::Answer(reply) = client.send_once(route, body, timeout, client.deadline()).await else {
+            return Ok(None);
+        };
+        let Some(kv_response::Body::LockRows(response)) = reply.response.body else { return Ok(None) };
+        if !(limit..=keys.len()).contains(&response.rows.len()) {
+            return Ok(None);
+        }
+        for key in &keys[response.rows.len()..] {
+            self.state()?.locks.cancel_request(key);
+        }
+        let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
+        self.on_locks_granted(keys, scope, lock, lease_start, response.rows).map(Some)
+    }
+}

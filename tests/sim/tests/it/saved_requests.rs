@@ -1,0 +1,149 @@
+//! Statements that save requests to a remote leader: their round trips, and that their results stay the same.
+//!
+//! Each scenario runs through all three nodes, so two of them are remote from any leader.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use sim::{
+    cluster::{Settings, nodes::Nodes},
+    faults::FaultTarget,
+    runtime::{Owner, World},
+    sql::{Gateways, SqlClient},
+};
+
+const NODES: usize = 3;
+/// The time in which followers catch up, and the locks of a rollback are released.
+const PAUSE: Duration = Duration::from_millis(600);
+/// The runs of a measured statement. The fastest counts, because the others may fill caches or wake regions.
+const RUNS: usize = 4;
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// Runs `scenario` through each node in turn, on tables that `schema` creates anew.
+fn through_each_node<F: Future<Output = ()> + Send + 'static>(schema: &'static str, scenario: fn(SqlClient) -> F) {
+    let world = World::new(1, NODES);
+    let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
+    let rules = node::Rules { disabled, ..node::Rules::default() };
+    let cluster = Nodes::cluster_with(world.clone(), NODES, Settings::default(), Gateways::Patient, rules);
+    (0..NODES).for_each(|node| cluster.boot(node));
+    let end = Arc::new(OnceLock::new());
+    let (slot, nodes, clock) = (Arc::clone(&end), cluster.clone(), world.clone());
+    world.spawn(Owner::Harness, async move {
+        let mut clients: Vec<SqlClient> = Vec::new();
+        while clients.len() < NODES {
+            clock.sleep(Owner::Harness, PAUSE).await;
+            clients.extend(nodes.client(clients.len()));
+        }
+        for mut client in clients {
+            run(&mut client, schema).await;
+            scenario(client).await;
+        }
+        slot.set(()).unwrap();
+    });
+    let verdict = world.run(LIMIT, || end.get().is_some());
+    cluster.shut_down();
+    world.shut_down();
+    verdict.unwrap();
+}
+
+/// Runs the statements of `script` one by one. Returns the values of the last one.
+async fn run(client: &mut SqlClient, script: &str) -> Vec<i64> {
+    let mut values = Vec::new();
+    for statement in script.split(';') {
+        values = client.connection().unwrap().query(statement.trim()).await.expect(statement).rows.concat();
+    }
+    values
+}
+
+async fn sqlstate(client: &mut SqlClient, statement: &str) -> &'static str {
+    client.connection().unwrap().query(statement).await.expect_err(statement).sqlstate.0
+}
+
+/// Returns the round trips of `statement` in a block that `begin` opens, and that is rolled back.
+async fn round_trips(client: &mut SqlClient, begin: &str, statement: &'static str) -> u64 {
+    let (world, mut fewest) = (client.world().clone(), u64::MAX);
+    for _ in 0..RUNS {
+        run(client, begin).await;
+        let connection = client.connection().unwrap();
+        let before = connection.session().sequential_round_trips();
+        connection.run(statement, &[]).await.expect(statement);
+        fewest = fewest.min(connection.session().sequential_round_trips() - before);
+        connection.give_up().await;
+        world.sleep(Owner::Harness, PAUSE).await;
+    }
+    fewest
+}
+
+const ORDERS: &str = "DROP TABLE IF EXISTS note, item, orders;
+    CREATE TABLE orders (id bigint PRIMARY KEY);
+    CREATE TABLE item (o bigint REFERENCES orders ON DELETE CASCADE, n bigint, v bigint, PRIMARY KEY (o, n));
+    CREATE TABLE note (o bigint, n bigint, PRIMARY KEY (o, n), FOREIGN KEY (o, n) REFERENCES item ON DELETE CASCADE);
+    SET session_replication_role = replica; INSERT INTO item VALUES (1, 9, 90); RESET session_replication_role";
+const NEW_ORDER: &str = "BEGIN; INSERT INTO orders VALUES (1)";
+
+#[test]
+fn children_of_a_new_row_need_no_request() {
+    through_each_node(ORDERS, |mut client| async move {
+        let (mut other, insert) = (client.clone(), "INSERT INTO item VALUES (1, 1, 10), (1, 2, 20), (1, 3, 30)");
+        assert_eq!(round_trips(&mut client, NEW_ORDER, insert).await, 0);
+        run(&mut client, NEW_ORDER).await;
+        run(&mut client, insert).await;
+        run(&mut client, "SAVEPOINT s; INSERT INTO item VALUES (1, 4, 40)").await;
+        for duplicate in ["INSERT INTO item VALUES (1, 1, 0)", "INSERT INTO item VALUES (1, 9, 0)"] {
+            assert_eq!(sqlstate(&mut client, duplicate).await, "23505");
+            run(&mut client, "ROLLBACK TO s").await;
+        }
+        assert_eq!(run(&mut client, "SELECT v FROM item WHERE o = 1 AND n = 1 FOR UPDATE").await, [10]);
+        let changes = "UPDATE item SET v = v + 1 WHERE o = 1 AND n = 1;
+            INSERT INTO item VALUES (1, 2, 0) ON CONFLICT (o, n) DO UPDATE SET v = item.v + 2;
+            INSERT INTO note VALUES (1, 1), (1, 3); DELETE FROM item WHERE o = 1 AND n = 3;
+            COMMIT; SELECT v FROM item ORDER BY n";
+        assert_eq!(run(&mut client, changes).await, [11, 22, 90]);
+        assert_eq!(run(&mut client, "BEGIN; INSERT INTO orders VALUES (2); SELECT n FROM note").await, [1]);
+        // These tombstones are newer than the transaction that uses their keys again.
+        run(&mut other, "DELETE FROM orders WHERE id = 1").await;
+        let again = "INSERT INTO orders VALUES (1); INSERT INTO item VALUES (1, 1, 5); COMMIT; SELECT v FROM item";
+        assert_eq!(run(&mut client, again).await, [5]);
+    });
+}
+
+#[test]
+fn the_jobs_of_other_workers_cost_no_round_trip() {
+    let schema = "DROP TABLE IF EXISTS job; CREATE TABLE job (id bigint PRIMARY KEY);
+        INSERT INTO job SELECT generate_series(1, 100)";
+    through_each_node(schema, |mut client| async move {
+        let (mut other, take) = (client.clone(), "SELECT id FROM job ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED");
+        let alone = round_trips(&mut client, "BEGIN", take).await;
+        run(&mut other, "BEGIN; SELECT id FROM job WHERE id > 80 AND id <> 90 FOR UPDATE").await;
+        assert!(round_trips(&mut client, "BEGIN", take).await <= alone);
+        // The row 79 is read ahead. It is not locked, and its division by zero is not raised.
+        let divide =
+            "BEGIN; SELECT id FROM job WHERE 1 / (id - 79) <> 5 ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED";
+        assert_eq!(run(&mut client, divide).await, [90, 80]);
+        let mut third = client.clone();
+        assert_eq!(run(&mut third, take).await, [79, 78]);
+        run(&mut client, "COMMIT").await;
+        run(&mut other, "COMMIT").await;
+    });
+}
+
+#[test]
+fn two_sequences_take_one_round_trip() {
+    let schema = "DROP TABLE IF EXISTS pair; CREATE TABLE pair (a bigserial PRIMARY KEY, b bigserial);
+        SELECT setval('pair_b_seq', 1000)";
+    through_each_node(schema, |mut client| async move {
+        for (insert, last) in [
+            ("INSERT INTO pair DEFAULT VALUES", 1001),
+            ("INSERT INTO pair (b) VALUES (nextval('pair_b_seq'))", 1002),
+            ("INSERT INTO pair VALUES (DEFAULT, DEFAULT), (DEFAULT, 0)", 4),
+        ] {
+            run(&mut client, insert).await;
+            assert_eq!(run(&mut client, "SELECT lastval()").await, [last], "{insert}");
+        }
+        assert_eq!(run(&mut client, "SELECT b FROM pair ORDER BY a").await, [1001, 1002, 1003, 0]);
+        let one = round_trips(&mut client, "BEGIN", "INSERT INTO pair (b) VALUES (0)").await;
+        assert!(round_trips(&mut client, "BEGIN", "INSERT INTO pair DEFAULT VALUES").await <= one);
+    });
+}
