@@ -15,7 +15,7 @@
 //! A follower normally learns the commit index late (`raftstore::store::deferred_append`). So the leader sends it at
 //! once to a caller that is behind, and it arrives together with the answer.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures::future::{Either, select};
 use proto::{
@@ -50,6 +50,7 @@ impl Service {
                 term: view.term.0,
                 applied_index: applied.0,
                 reads: 0,
+                max_commit_ts: self.inner.caches.max_commit_ts.load(Ordering::SeqCst),
             }
         })
     }

@@ -116,7 +116,15 @@ impl Inner {
     /// Returns the context for work that no request owns.
     fn task_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
         let caller = Caller::default();
-        RequestContext { inner: self, target, deadline, any_replica: false, read_index: None, caller }
+        RequestContext {
+            inner: self,
+            target,
+            deadline,
+            any_replica: false,
+            read_index: None,
+            committed_txns: &[],
+            caller,
+        }
     }
 
     /// Returns `target` with its region's present epoch.

@@ -293,6 +293,8 @@ impl Sequences {
 
     /// Begins the draws of a speculative statement. One that cannot be undone fails with 40001.
     pub fn speculate(self: &Arc<Self>) -> SpeculativeDraws {
+        // An undo must not revive the values of an earlier statement.
+        self.forget_ahead();
         self.session_values.lock().is_speculating = true;
         SpeculativeDraws { sequences: Arc::clone(self), values_before: self.current_values() }
     }

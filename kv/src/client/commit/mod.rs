@@ -616,7 +616,7 @@ impl CommitDriver {
         if self.job.client.inner.config.plant.has(Planted::DropSecondaryCommit) {
             return self.spawn_rollback(runs);
         }
-        self.job.client.speculation_history().record_commit(self.job.start_ts);
+        self.job.client.speculation_history().record_commit(self.job.start_ts, commit_ts);
         let job = self.clone();
         let task = async move {
             if let Err(error) = job.commit_runs(runs, commit_ts).await {

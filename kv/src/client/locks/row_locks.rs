@@ -163,9 +163,13 @@ impl Txn {
         self.state().ok()?.locks.commit_ts_if_held_in(key, mode)
     }
 
-    /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one.
+    /// Returns whether the transaction holds the row lock on `key` in `mode` or a stronger one, or has deferred it.
     pub fn holds_row(&self, key: &Bytes, mode: RowLockMode) -> bool {
-        self.state().is_ok_and(|state| state.locks.commit_ts_if_held_in(key, mode).is_some())
+        self.state().is_ok_and(|state| {
+            let mut deferred_locks = state.speculation.iter().flat_map(|log| &log.locks);
+            state.locks.commit_ts_if_held_in(key, mode).is_some()
+                || deferred_locks.any(|lock| lock.key == *key && lock.mode >= mode)
+        })
     }
 
     /// Returns whether the key had a committed row when this transaction locked it, or `None` if it holds no such lock.

@@ -18,13 +18,20 @@ pub(crate) struct SpeculationHistory {
     penalties: [u8; SLOTS],
     /// The start timestamps of committed transactions whose locks this node's replicas may still have.
     commits: VecDeque<u64>,
+    /// The highest commit timestamp of those transactions.
+    pub(super) max_commit_ts: Timestamp,
     /// The commit indexes that leaders have sent to this node's replicas after its writes, newest first.
     pushed_indexes: VecDeque<(RegionId, LogIndex)>,
 }
 
 impl Default for SpeculationHistory {
     fn default() -> Self {
-        SpeculationHistory { penalties: [0; SLOTS], commits: VecDeque::new(), pushed_indexes: VecDeque::new() }
+        SpeculationHistory {
+            penalties: [0; SLOTS],
+            commits: VecDeque::new(),
+            max_commit_ts: Timestamp::ZERO,
+            pushed_indexes: VecDeque::new(),
+        }
     }
 }
 
@@ -44,7 +51,8 @@ impl SpeculationHistory {
         };
     }
 
-    pub(crate) fn record_commit(&mut self, start_ts: Timestamp) {
+    pub(crate) fn record_commit(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
+        self.max_commit_ts = self.max_commit_ts.max(commit_ts);
         self.commits.truncate(MAX_COMMITS - 1);
         self.commits.push_front(start_ts.0);
     }
@@ -70,8 +78,16 @@ mod tests {
     #[test]
     fn a_failing_statement_seldom_speculates_and_recovers() {
         let mut history = SpeculationHistory::default();
-        let mut attempts =
-            |is_valid| (0..160).filter_map(|_| history.admits(7).then(|| history.record_outcome(7, is_valid))).count();
+        let mut attempts = |is_valid| {
+            let mut count = 0;
+            for _ in 0..160 {
+                if history.admits(7) {
+                    history.record_outcome(7, is_valid);
+                    count += 1;
+                }
+            }
+            count
+        };
         assert!((10..=13).contains(&attempts(false)));
         assert!(attempts(true) >= 144);
     }

@@ -100,7 +100,10 @@ impl Speculation {
     pub async fn undo(self) -> Result<(), Error> {
         self.txn.inner.state.lock().speculation = None;
         self.txn.client().speculation_history().record_outcome(self.statement, false);
-        self.txn.roll_back_to(&self.savepoint).await
+        self.txn.roll_back_to(&self.savepoint).await?;
+        let State { guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
+        guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
+        Ok(())
     }
 }
 

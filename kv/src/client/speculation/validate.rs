@@ -116,11 +116,14 @@ impl Speculation {
     }
 
     fn request(&self, log: &SpeculationLog, groups: &[&LockGroup], store: StoreId) -> Option<SpeculationRequest> {
-        let mut request = SpeculationRequest { reads_follow_locks: log.reads_follow_locks, ..Default::default() };
+        let max_commit_ts = self.txn.client().speculation_history().max_commit_ts.0;
+        let mut request =
+            SpeculationRequest { max_commit_ts, reads_follow_locks: log.reads_follow_locks, ..Default::default() };
         for reads in log.reads.values().filter(|reads| reads.route.store == store) {
             let progress = self.txn.replica_progress(&reads.route)?;
             let replica =
                 FollowerProgress { term: progress.term, reads: reads.replica.reads + progress.reads, ..reads.replica };
+            request.max_commit_ts = request.max_commit_ts.max(progress.max_commit_ts);
             request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
         }
         for LockGroup { route, lock, keys } in groups {

@@ -7,7 +7,10 @@ mod graph_tasks;
 mod nearest;
 pub(super) mod read_leases;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -57,6 +60,8 @@ pub(super) struct Caches {
     pub(super) feed: Mutex<FeedIndex>,
     pub(super) pushed_commits: Mutex<PushedCommits>,
     pub(super) recent_writes: Mutex<super::speculation::RecentWrites>,
+    /// The highest commit timestamp of the user rows that were written to the engine.
+    pub(super) max_commit_ts: AtomicU64,
     pub(super) decided_commits: std::sync::Arc<super::decided_commits::DecidedCommits>,
 }
 
@@ -75,6 +80,13 @@ impl Caches {
 impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
         self.feed.lock().before_write(ops);
+        let commit_ts = |op: &WriteOp| match op {
+            WriteOp::Put(Cf::Data, key, _) => {
+                proto::keyspace::user_table(key).and(crate::codec::split_versioned(key)).map(|(_, ts)| ts.0)
+            }
+            _ => None,
+        };
+        self.max_commit_ts.fetch_max(ops.iter().filter_map(commit_ts).max().unwrap_or(0), Ordering::SeqCst);
     }
 
     fn written(&self, ops: &[WriteOp]) {

@@ -5,9 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use catalog::{CatalogSnapshot, TableDescriptor, store::rows_of};
+use catalog::{CatalogSnapshot, TableDescriptor, descriptor::PRIMARY_INDEX, store::rows_of};
 use kv::Client;
-use proto::keyspace::PRIMARY_INDEX;
 
 /// Returns whether a statement on these tables would have to ask another node for its snapshot, rows or locks.
 pub fn needs_other_nodes<'t>(client: &Client, mut tables: impl Iterator<Item = &'t Arc<TableDescriptor>>) -> bool {

@@ -39,6 +39,7 @@ impl Session {
         bound: BoundPlan,
         single: bool,
     ) -> SqlResult<Option<RunningStatement>> {
+        let is_whole_txn = single && self.open_transaction(false)?.txn.is_none();
         self.transaction().begin_without_snapshot()?;
         let txn = self.transaction().locking_txn().await?;
         let Some(speculation) = txn.speculate(hash) else { return Ok(None) };
@@ -50,7 +51,7 @@ impl Session {
         // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
         match self.start_plan(portal, bound, single, true).await {
             Ok(running) if !running.is_reading() => {
-                if self.guard().run(async { Ok(speculation.validate(single).await) }).await? {
+                if self.guard().run(async { Ok(speculation.validate(is_whole_txn).await) }).await? {
                     counters.end_subtransactions(depth, true);
                     return Ok(Some(running));
                 }
@@ -63,7 +64,10 @@ impl Session {
         counters.discard_subtransaction();
         self.discard_notices(&checkpoint);
         self.transaction.nextval_calls = 0;
-        self.open_transaction(false)?.deferred.lock().roll_back_to(&deferred);
+        let open = self.open_transaction(false)?;
+        open.deferred.lock().roll_back_to(&deferred);
+        // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
+        open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
         ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
         Ok(None)
     }
