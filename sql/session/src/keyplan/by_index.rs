@@ -1,5 +1,5 @@
 //! Reads rows through a secondary index for a key plan (a simple statement that bypasses the planner). The index
-//! entries are read first, and their rows are then fetched in batches.
+//! entries are read first, and their rows are then fetched in batches, unless the entries hold all needed columns.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -8,7 +8,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
-use kv::{SpanOptions, Txn};
+use kv::{PackedRows, SpanOptions, Txn};
 use proto::KeyRange;
 use syntax::scalar::Env;
 use table::{
@@ -20,7 +20,7 @@ use super::{
     Access, KeyPlan, ReadPlan,
     access::{Bound, KeyValue},
     execution_state::ExecutionState,
-    run::{Rows, project},
+    run::{Rows, passes_filter, project},
 };
 
 /// Rows fetched at a time.
@@ -121,7 +121,7 @@ impl IndexRead {
         let (read, index) = read_plan_and_index(plan)?;
         // Ignore the transaction's later writes. It may run other statements between two fetches from this portal.
         let mut txn = work.reader.txn(read.target.table.storage_id).as_statement();
-        if !work.reader.is_unpublished(read.target.table.storage_id) {
+        if !read.is_index_only && !work.reader.is_unpublished(read.target.table.storage_id) {
             txn.expect_reads(&Arc::from([index.form().range(), read.target.table.rows()]));
         }
         let remaining_limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -149,6 +149,9 @@ impl IndexRead {
 
     /// Fetches the next batch of rows through the index; `None` at the end.
     pub async fn next(&mut self) -> SqlResult<Option<Rows>> {
+        if matches!(&*self.plan, KeyPlan::Read(read) if read.is_index_only) {
+            return self.next_from_entries().await;
+        }
         if self.remaining_limit == Some(0) || (self.row_keys.is_empty() && !self.read_more_keys().await?) {
             return Ok(None);
         }
@@ -178,6 +181,36 @@ impl IndexRead {
         Ok(Some(rows))
     }
 
+    /// Computes the next batch of rows of an index-only scan; `None` at the end.
+    async fn next_from_entries(&mut self) -> SqlResult<Option<Rows>> {
+        let Some(entries) = self.next_page().await? else { return Ok(None) };
+        let (read, index) = read_plan_and_index(&self.plan)?;
+        let env = Env { row: &[], params: &self.params, now_us: self.now_us, settings: &self.settings };
+        let mut rows = Rows::default();
+        for (key, value) in entries.iter() {
+            let mut row = index.decode_entry(&read.target.codec, key, value)?;
+            if passes_filter(&read.selection, &Env { row: &row, ..env })? {
+                read.projection.consume(&mut row, &env, &mut rows.datums)?;
+                rows.count += 1;
+            }
+            if self.remaining_limit == Some(rows.count) {
+                self.entries = EntrySource::End;
+                break;
+            }
+        }
+        self.remaining_limit = self.remaining_limit.map(|left| left - rows.count);
+        Ok(Some(rows))
+    }
+
+    /// Reads the next page of a range of index entries; `None` at the end.
+    async fn next_page(&mut self) -> SqlResult<Option<PackedRows>> {
+        let EntrySource::Range(range, options) = &self.entries else { return Ok(None) };
+        let page = self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
+        let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_GROWTH), ..*options };
+        self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
+        Ok(Some(page.rows))
+    }
+
     /// Reads more index entries into `row_keys`. Returns `false` if there are no more.
     async fn read_more_keys(&mut self) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
@@ -198,14 +231,11 @@ impl IndexRead {
                         }
                     }
                 }
-                EntrySource::Range(range, options) => {
-                    let page =
-                        self.txn.scan_spans(std::slice::from_ref(range), *options).await?.pop().unwrap_or_default();
-                    for (key, value) in page.rows.iter() {
+                EntrySource::Range(..) => {
+                    let entries = self.next_page().await?.unwrap_or_default();
+                    for (key, value) in entries.iter() {
                         self.row_keys.push_back(index.row_key(key, value)?);
                     }
-                    let options = SpanOptions { limit: options.limit.saturating_mul(PAGE_GROWTH), ..*options };
-                    self.entries = page.rest.map_or(EntrySource::End, |rest| EntrySource::Range(rest, options));
                 }
             }
         }

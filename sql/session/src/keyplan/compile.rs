@@ -139,9 +139,13 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     let mut needed_columns = vec![false; table.columns.len()];
     projection.mark_columns(&mut needed_columns);
     selection.filter.iter().for_each(|filter| mark(filter, &mut needed_columns));
+    let target = Target::new(table.clone());
+    let is_range = matches!(selection.access, Access::Range { .. });
+    let is_index_only =
+        is_range && selection.index.is_some_and(|at| target.indexes[at].covers(&table, &needed_columns));
     let params = compiler.params.finish()?;
     let reverse = order == ScanOrder::Descending;
-    let plan = ReadPlan { target: Target::new(table), selection, projection, needed_columns, reverse, limit, lock };
+    let plan = ReadPlan { target, selection, projection, needed_columns, is_index_only, reverse, limit, lock };
     Ok(CompiledPlan { plan: KeyPlan::Read(plan), params })
 }
 

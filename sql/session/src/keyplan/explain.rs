@@ -42,7 +42,8 @@ pub async fn node(
     let index = plan.index().map(|index| &index.descriptor.name);
     node.identity.extend(index.or(table.primary_key.as_ref()).map(|name| ("Index Name", name.as_str().into())));
     node.identity.push(("Relation Name", table.name.as_str().into()));
-    let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}, then its rows")));
+    let rows = if matches!(plan, KeyPlan::Read(read) if read.is_index_only) { " alone" } else { ", then its rows" };
+    let mut lines = Vec::from_iter(index.map(|name| format!("By index {name}{rows}")));
     let form = plan.index().map_or_else(|| KeyForm::primary(table), |index| index.form().clone());
     match run::spans(plan, env)? {
         Some(spans) => lines.extend(span_lines(client, catalog, table, &form, spans).await?),

@@ -140,6 +140,8 @@ pub struct ReadPlan {
     pub projection: Projection,
     /// For each column of the table, whether it has to be decoded.
     pub needed_columns: Vec<bool>,
+    /// Whether the plan scans a range of a secondary index whose entries hold all needed columns.
+    pub is_index_only: bool,
     /// Whether a range is scanned backwards.
     pub reverse: bool,
     /// The LIMIT expression, if the query has one.

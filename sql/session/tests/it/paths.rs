@@ -85,6 +85,38 @@ async fn listed_expressions_agree() {
     assert!(general <= MAX_GENERAL, "{general} expressions have no key plan");
 }
 
+#[tokio::test(flavor = "current_thread")]
+async fn reads_by_index_agree() {
+    let (_gateway, mut session) = start().await;
+    for sql in [
+        "CREATE TABLE t (a int, k int, b int, v varchar(9), n numeric(6,2), c int, PRIMARY KEY (a, k))",
+        "CREATE INDEX by_b ON t (b, v DESC)",
+        "CREATE INDEX by_c ON t (c, n)",
+        "INSERT INTO t SELECT g % 2, g, g % 3, 'v' || g, g, g % 5 FROM generate_series(1, 900) g",
+        "BEGIN",
+        "UPDATE t SET v = NULL WHERE k = 4",
+        "DELETE FROM t WHERE k = 7",
+    ] {
+        ask(&mut session, sql).await.expect(sql);
+    }
+    for (sql, path) in [
+        ("SELECT k, v FROM t WHERE b = 1 ORDER BY v", "by_b alone"),
+        ("SELECT k + a FROM t WHERE b = 1 ORDER BY v DESC LIMIT 270", "by_b alone"),
+        ("SELECT c FROM t WHERE b = 1 ORDER BY v", "by_b, then"),
+        ("SELECT n FROM t WHERE c = 1 ORDER BY n", "by_c, then"),
+    ] {
+        check_read(&mut session, sql, path).await;
+    }
+}
+
+/// Checks that a query's plan contains `path`, and that the executor gives the same rows.
+async fn check_read(session: &mut LocalSession, sql: &str, path: &str) {
+    let plan = ask(session, &format!("EXPLAIN {sql}")).await.expect(sql);
+    assert!(plan.contains(path), "{sql}: {plan}");
+    let general = ask(session, &format!("{sql} OFFSET 0")).await.expect(sql);
+    assert_eq!(ask(session, sql).await, Ok(general), "{sql}");
+}
+
 #[test]
 fn generated_expressions_agree() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -47,7 +47,7 @@ pub use self::exclusion::{ExclusionKey, GuardKeys};
 use super::{
     Shards,
     key::{self, KeyColumn},
-    table::{check_key_length, stored_key},
+    table::{TableCodec, check_key_length, stored_key},
     vector,
 };
 use crate::expression::{Evaluator, Expression};
@@ -621,6 +621,31 @@ impl IndexCodec {
         let mut rest = self.form.shards.values_in(key);
         self.form.columns.iter().map(|(_, column)| key::decode(&mut rest, *column)).collect()
     }
+
+    /// Returns whether [`Self::decode_entry`] gives the exact values of the columns of `table` that are marked in
+    /// `needed_columns`. A key loses the scale of a numeric, the sign of a zero and the padding of a `char(n)`.
+    pub fn covers(&self, table: &TableDescriptor, needed_columns: &[bool]) -> bool {
+        use PgType::{Bool, Bytea, Date, Int2, Int4, Int8, Text, Timestamp, TimestampTz, Uuid, Varchar};
+        let positions = || self.form.columns.iter().map(|(at, _)| *at).chain(table.key.iter().copied());
+        let is_exact = |at: usize| {
+            let column = &table.columns[at];
+            let types = [Bool, Int2, Int4, Int8, Date, Timestamp, TimestampTz, Uuid, Bytea, Text, Varchar];
+            types.contains(&column.column_type.pg_type) && !column.column_type.is_opaque() && column.collator.is_none()
+        };
+        self.expressions.is_none()
+            && positions().all(is_exact)
+            && needed_columns.iter().enumerate().all(|(at, is_needed)| !is_needed || positions().any(|key| key == at))
+    }
+
+    /// Decodes an entry of a [covering](Self::covers) index into a row of the table. Columns that are in neither the
+    /// index nor the primary key are NULL. Fails with XX001 if the entry is corrupt.
+    pub fn decode_entry(&self, table: &TableCodec, key: &[u8], value: &[u8]) -> SqlResult<Vec<Datum>> {
+        let mut row = table.decode_key(&self.row_key(key, value)?)?;
+        for ((at, _), datum) in self.form.columns.iter().zip(self.values(key)?) {
+            row[*at] = datum;
+        }
+        Ok(row)
+    }
 }
 
 /// Formats an index expression for messages: in parentheses, unless it is a column or a function call. Functions
@@ -642,7 +667,6 @@ fn corrupt(description: &str) -> SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::TableCodec;
     use catalog::{ColumnDescriptor, types::PgType};
 
     fn table(unique: bool) -> TableDescriptor {
