@@ -7,7 +7,8 @@
 //! ```
 //!
 //! If the primary key does not narrow the read, a secondary index may: by all columns of a unique index, or by the
-//! leading columns of any index.
+//! leading columns of any index. An index with more equalities also replaces a range of the primary key, such as an
+//! index on (tenant, name) beside the key (tenant, id).
 
 use std::sync::Arc;
 
@@ -103,6 +104,8 @@ pub struct Selection {
     pub access: Access,
     /// The conditions of the WHERE clause that must be checked on each row that is read.
     pub filter: Option<Scalar>,
+    /// Whether the secondary index was preferred to a bounded range of the primary key.
+    pub replaces_key_range: bool,
 }
 
 /// The conditions on one key column.
@@ -124,19 +127,26 @@ pub fn select(
         collect_conjuncts(selection, &mut conjuncts);
     }
     let primary = primary_key_selection(compiler, table, &conjuncts);
-    let narrow = match &primary {
-        Ok(Selection { access: Access::Points(_), .. }) => true,
+    let key_equalities = match &primary {
+        Ok(Selection { access: Access::Points(_), .. }) | Err(CompileError::Error(_)) => return primary,
         Ok(Selection { access: Access::Range { prefix, low, high }, .. }) => {
-            !prefix.is_empty() || (low.is_some() && high.is_some())
+            (!prefix.is_empty() || (low.is_some() && high.is_some())).then_some(prefix.len())
         }
-        Err(_) => false,
+        Err(_) => None,
     };
-    if narrow || matches!(primary, Err(CompileError::Error(_))) || conjuncts.is_empty() {
+    let has_filter = primary.as_ref().is_ok_and(|primary| primary.filter.is_some());
+    if conjuncts.is_empty() || (key_equalities.is_some() && !has_filter) {
         return primary;
     }
+    let is_narrower = |access: &Access| match access {
+        Access::Points(_) => true,
+        Access::Range { prefix, .. } => key_equalities.is_none_or(|count| prefix.len() > count),
+    };
     match index_selection(compiler, table, &conjuncts) {
-        Ok(Some(found)) => Ok(found),
-        Ok(None) | Err(CompileError::Unknown) => primary,
+        Ok(Some(found)) if is_narrower(&found.access) => {
+            Ok(Selection { replaces_key_range: key_equalities.is_some(), ..found })
+        }
+        Ok(_) | Err(CompileError::Unknown) => primary,
         Err(error) => Err(error),
     }
 }
@@ -158,7 +168,7 @@ fn primary_key_selection(
         return Err(CompileError::Unknown);
     }
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
-    Ok(Selection { index: None, access, filter })
+    Ok(Selection { index: None, access, filter, replaces_key_range: false })
 }
 
 /// Returns whether the access is a range over all shards of a hash-sharded index. Only the general executor can read
@@ -194,7 +204,7 @@ fn index_selection(
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
         if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(best_rank, _)| *best_rank < rank) {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
-            best = Some((rank, Selection { index: Some(place), access, filter }));
+            best = Some((rank, Selection { index: Some(place), access, filter, replaces_key_range: false }));
         }
     }
     Ok(best.map(|(_, selection)| selection))

@@ -143,6 +143,10 @@ fn compile_select(query: &Query, catalog: &CatalogSnapshot, params: StatementInp
     let is_range = matches!(selection.access, Access::Range { .. });
     let is_index_only =
         is_range && selection.index.is_some_and(|at| target.indexes[at].covers(&table, &needed_columns));
+    // Only statistics can tell whether fetching all these rows by key is faster than scanning the primary key's range.
+    if selection.replaces_key_range && is_range && !is_index_only && limit.is_none() {
+        return Err(CompileError::Unknown);
+    }
     let params = compiler.params.finish()?;
     let reverse = order == ScanOrder::Descending;
     let plan = ReadPlan { target, selection, projection, needed_columns, is_index_only, reverse, limit, lock };

@@ -109,6 +109,29 @@ async fn reads_by_index_agree() {
     }
 }
 
+#[tokio::test(flavor = "current_thread")]
+async fn an_index_with_more_equalities_replaces_a_range_of_the_primary_key() {
+    let (_gateway, mut session) = start().await;
+    for sql in [
+        "CREATE TABLE t (a int, k int, v varchar(9), w varchar(9), u int, x int, PRIMARY KEY (a, k))",
+        "CREATE INDEX by_v ON t (a, v, w)",
+        "CREATE UNIQUE INDEX by_u ON t (a, u)",
+        "INSERT INTO t SELECT g % 2, g, 'v' || g % 3, 'w' || g, g, g FROM generate_series(1, 60) g",
+    ] {
+        ask(&mut session, sql).await.expect(sql);
+    }
+    for (sql, path) in [
+        ("SELECT k FROM t WHERE a = 1 AND v = 'v1' ORDER BY w", "by_v alone"),
+        ("SELECT x FROM t WHERE a = 1 AND v = 'v1' ORDER BY w DESC LIMIT 1", "by_v, then"),
+        ("SELECT x FROM t WHERE a = 1 AND u = 7 AND k > 7", "by_u, then"),
+        ("SELECT x FROM t WHERE a = 1 AND v = 'v1' ORDER BY w", "Scan"),
+        ("SELECT k FROM t WHERE a = 1 AND v = 'v1' AND k < 9 ORDER BY w", "Scan"),
+        ("SELECT k FROM t WHERE a = 1 AND x > 7 ORDER BY k", "Key plan"),
+    ] {
+        check_read(&mut session, sql, path).await;
+    }
+}
+
 /// Checks that a query's plan contains `path`, and that the executor gives the same rows.
 async fn check_read(session: &mut LocalSession, sql: &str, path: &str) {
     let plan = ask(session, &format!("EXPLAIN {sql}")).await.expect(sql);
