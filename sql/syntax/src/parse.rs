@@ -8,7 +8,7 @@
 //!
 //! The first word only chooses the parser and the limits that protect its stack. What a statement is, its tree says.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{
@@ -83,6 +83,7 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     let body = skip_blank(sql);
     match first_word(body) {
         _ if body.is_empty() => Ok(Command::Empty),
+        _ if let Some(command) = plain_transaction_command(body) => Ok(command),
         word if is_among(word, SQLPARSER_WORDS) || body.starts_with('(') => parse_with_sqlparser(sql),
         word if is_among(word, &["BEGIN", "START", "SET"]) && as_of::may_have_clause(sql) => {
             parse_transaction_as_of(sql)
@@ -93,6 +94,16 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
         word if is_among(word, ANY_DEPTH_WORDS) => parse_without_depth_check(sql),
         _ => parse_with_grammar(sql),
     }
+}
+
+/// Returns the command if `sql` begins or ends a transaction block and has no options. Clients seldom prepare these
+/// statements, so the grammar reads each of them once for the whole process.
+fn plain_transaction_command(sql: &str) -> Option<Command> {
+    const TEXTS: [&str; 5] = ["BEGIN", "START TRANSACTION", "COMMIT", "END", "ROLLBACK"];
+    static COMMANDS: LazyLock<[Option<Command>; TEXTS.len()]> =
+        LazyLock::new(|| TEXTS.map(|text| parse_with_grammar(text).ok()));
+    let at = TEXTS.iter().position(|text| text.eq_ignore_ascii_case(sql))?;
+    COMMANDS[at].clone()
 }
 
 fn tokenize(sql: &str) -> Option<Vec<TokenWithSpan>> {
@@ -286,7 +297,9 @@ mod tests {
 
     #[test]
     fn each_parser_reads_a_statement_at_most_once() {
-        let by_grammar_alone = "begin; begin deferrable; begin as of system time '-1s'; end; abort; savepoint s; \
+        parse_one("BEGIN").unwrap();
+        assert_eq!(["begin", " Commit"].map(parse_counts), [(0, 0); 2]);
+        let by_grammar_alone = "end and chain; begin deferrable; begin as of system time '-1s'; abort; savepoint s; \
             rollback to s; set transaction snapshot 'x'; set a.b = 1; set search_path = system; show all; discard all; \
             listen c; close all; fetch c; copy t to stdout; vacuum; reindex table t; load 'plpgsql'; call p(); \
             create view v as select 1; prepare transaction 'x'";
