@@ -1,5 +1,6 @@
 -- Short statements, one a line, with the round trips that each section may take. The simulator reads only integer columns.
 -- :run counts the runs of a section from 1, so each run has rows of its own. :key is an id that no other run of any section has.
+-- Every statement finds or changes rows in each run. So a section that deletes rows comes after the others that use them.
 -- name: read by key
 -- limit: 2.3, aim: 1.2
 SELECT balance FROM account WHERE id = :run;
@@ -75,4 +76,30 @@ INSERT INTO charge VALUES (:run, 17, 17);
 INSERT INTO charge VALUES (:run, 18, 18);
 INSERT INTO charge VALUES (:run, 19, 19);
 INSERT INTO charge VALUES (:run, 20, 20);
+COMMIT;
+-- name: UPDATE of a unique key
+-- limit: 3.5, aim: 2.3
+UPDATE contract SET code = :key WHERE id = :run;
+-- name: UPDATE of a foreign key
+-- limit: 3.5, aim: 2.3
+UPDATE contract SET account_id = :run WHERE id = :run;
+-- name: upsert by a unique index with a foreign key
+-- limit: 3.5, aim: 2.3
+INSERT INTO contract VALUES (:key, :run, :run) ON CONFLICT (code) DO UPDATE SET account_id = excluded.account_id;
+-- name: DELETE of a parent that cascades
+-- limit: 3.5, aim: 2.3
+DELETE FROM contract WHERE id = :run;
+-- name: UPDATE … FROM a join
+-- limit: 3.5, aim: 2.3
+UPDATE invoice i SET total = i.total + p.price FROM account a, product p WHERE a.number = :run AND i.account_id = a.id AND p.id = i.product_id;
+-- name: WITH that inserts a parent and its children
+-- limit: 3.5, aim: 2.3
+WITH parent AS (INSERT INTO contract VALUES (:key, :key, :run) RETURNING id) INSERT INTO seat SELECT id, g FROM parent, generate_series(1, 3) g;
+-- name: block of four writes that read first
+-- limit: 8.5, aim: 6
+BEGIN;
+UPDATE contract SET account_id = account_id + 1 WHERE code = :run;
+UPDATE invoice i SET total = i.total + p.price FROM account a, product p WHERE a.number = :run AND i.account_id = a.id AND p.id = i.product_id;
+WITH parent AS (INSERT INTO contract VALUES (:key, :key, :run) RETURNING id) INSERT INTO seat SELECT id, g FROM parent, generate_series(1, 3) g;
+DELETE FROM contract WHERE code = :run;
 COMMIT;

@@ -144,7 +144,9 @@ pub const BUGS: &[Bug] = &[
     Bug::Kv(kv::planted::Planted::SkipLeaderFloor),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustSpeculativeRead),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::IgnoreRecentWrites),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ValidateBeforeLocks),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),

@@ -425,6 +425,8 @@ fn count_kv_request(world: &World, asked: &Asked, answered: &Answered) {
             world.count("locks of async commits", r.mutations.len() as u64)
         }
         (Asked::Validate(_), Answered::Validate(v)) if v.error.is_none() => world.count("reads as they were", 1),
+        (_, Answered::Speculation(s)) if s.are_reads_current => world.count("speculations accepted", 1),
+        (_, Answered::Speculation(_)) => world.count("speculations refused", 1),
         (Asked::CheckSecondaries(_), _) => world.count("secondaries asked", 1),
         (Asked::Commit(_), Answered::Commit(c)) if c.error.is_none() => {
             world.count("keys committed behind their locks", 1)

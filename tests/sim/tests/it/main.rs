@@ -1,5 +1,7 @@
 //! The simulator's own tests: suites of seeds, planted bugs, and the runtime's guarantees.
 
+#[cfg(feature = "sql")]
+mod fixture;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 #[cfg(feature = "sql")]
@@ -7,5 +9,7 @@ mod round_trips;
 mod runtime;
 #[cfg(feature = "sql")]
 mod saved_requests;
+#[cfg(feature = "sql")]
+mod speculation;
 mod suite;
 mod verify;

@@ -6,6 +6,7 @@
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
+//! - `ValidateBeforeLocks` in `speculation.rs`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
 use kv::planted::Planted as Kv;
@@ -334,6 +335,11 @@ mod gateways {
     #[test]
     fn trusting_a_followers_row_is_found() {
         must_be_found(Kind::SqlBank, 20, Bug::Kv(Kv::TrustSpeculativeRead));
+    }
+
+    #[test]
+    fn accepting_a_speculation_on_a_stale_replica_is_found() {
+        must_be_found(Kind::ForeignKey, 40, Bug::Kv(Kv::IgnoreRecentWrites));
     }
 
     #[test]

@@ -2,63 +2,22 @@
 //!
 //! Each scenario runs through all three nodes, so two of them are remote from any leader.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use sim::{cluster::Bug, runtime::Owner, sql::SqlClient};
 
-use sim::{
-    cluster::{Settings, nodes::Nodes},
-    faults::FaultTarget,
-    runtime::{Owner, World},
-    sql::{Gateways, SqlClient},
-};
+use crate::fixture::{CATCH_UP, NODES, run, simulate, sqlstate};
 
-const NODES: usize = 3;
-/// The time in which followers catch up, and the locks of a rollback are released.
-const PAUSE: Duration = Duration::from_millis(600);
 /// The runs of a measured statement. The fastest counts, because the others may fill caches or wake regions.
 const RUNS: usize = 4;
-const LIMIT: Duration = Duration::from_secs(600);
 
 /// Runs `scenario` through each node in turn, on tables that `schema` creates anew.
 fn through_each_node<F: Future<Output = ()> + Send + 'static>(schema: &'static str, scenario: fn(SqlClient) -> F) {
-    let world = World::new(1, NODES);
-    let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
-    let rules = node::Rules { disabled, ..node::Rules::default() };
-    let cluster = Nodes::cluster_with(world.clone(), NODES, Settings::default(), Gateways::Patient, rules);
-    (0..NODES).for_each(|node| cluster.boot(node));
-    let end = Arc::new(OnceLock::new());
-    let (slot, nodes, clock) = (Arc::clone(&end), cluster.clone(), world.clone());
-    world.spawn(Owner::Harness, async move {
-        let mut clients: Vec<SqlClient> = Vec::new();
-        while clients.len() < NODES {
-            clock.sleep(Owner::Harness, PAUSE).await;
-            clients.extend(nodes.client(clients.len()));
-        }
-        for mut client in clients {
+    simulate(Bug::None, move |fixture| async move {
+        for node in 0..NODES {
+            let mut client = fixture.client(node);
             run(&mut client, schema).await;
             scenario(client).await;
         }
-        slot.set(()).unwrap();
     });
-    let verdict = world.run(LIMIT, || end.get().is_some());
-    cluster.shut_down();
-    world.shut_down();
-    verdict.unwrap();
-}
-
-/// Runs the statements of `script` one by one. Returns the values of the last one.
-async fn run(client: &mut SqlClient, script: &str) -> Vec<i64> {
-    let mut values = Vec::new();
-    for statement in script.split(';') {
-        values = client.connection().unwrap().query(statement.trim()).await.expect(statement).rows.concat();
-    }
-    values
-}
-
-async fn sqlstate(client: &mut SqlClient, statement: &str) -> &'static str {
-    client.connection().unwrap().query(statement).await.expect_err(statement).sqlstate.0
 }
 
 /// Returns the round trips of `statement` in a block that `begin` opens, and that is rolled back.
@@ -71,7 +30,7 @@ async fn round_trips(client: &mut SqlClient, begin: &str, statement: &'static st
         connection.run(statement, &[]).await.expect(statement);
         fewest = fewest.min(connection.session().sequential_round_trips() - before);
         connection.give_up().await;
-        world.sleep(Owner::Harness, PAUSE).await;
+        world.sleep(Owner::Harness, CATCH_UP).await;
     }
     fewest
 }

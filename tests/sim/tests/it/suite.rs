@@ -421,6 +421,8 @@ fn children_have_parents() {
             "parents removed",
             "parents removed in transactions",
             "families seen",
+            "speculations accepted",
+            "speculations refused",
             "kids truncated",
             "orphans refused",
             "parents kept by their children",

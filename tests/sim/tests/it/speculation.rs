@@ -1,0 +1,286 @@
+//! Speculative statements ([`kv::Speculation`]) have the results and the locks of ordinary ones.
+//!
+//! ```text
+//!   LEADER (tables) ── slow ──► GATEWAY (speculates)        all other links are fast, also those of PD's node
+//! ```
+//!
+//! A commit through the leader ends long before the gateway's replica hears of it, so the gateway's next statement reads
+//! stale rows. The tests also check the leaders' answers, because a statement that does not speculate would pass too.
+
+use std::time::Duration;
+
+#[cfg(feature = "planted-bugs")]
+use kv::planted::Planted;
+use sim::{
+    cluster::Bug,
+    runtime::{NodeIndex, Owner},
+    sql::SqlClient,
+};
+
+use self::Validation::{Accepted, NotRequested, Refused};
+use crate::fixture::{CATCH_UP, DELAY, Fixture, NODES, fixed_delay, run, simulate, sqlstate};
+
+const LEADER: NodeIndex = 0;
+/// The node that leads PD, the catalog and the sequences.
+const PD: NodeIndex = 1;
+const GATEWAY: NodeIndex = 2;
+/// The delay of a slow link: many times that of a commit, and far below the election timeout.
+const LAG: Duration = Duration::from_millis(100);
+
+const SCHEMA: &str = "CREATE TABLE parent (id bigint PRIMARY KEY, code bigint UNIQUE, v bigint);
+    CREATE TABLE child (id bigserial PRIMARY KEY, parent bigint REFERENCES parent);
+    CREATE TABLE late (id bigint PRIMARY KEY, parent bigint REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
+    INSERT INTO parent SELECT g, g, 0 FROM generate_series(1, 4) g;
+    INSERT INTO child VALUES (1, 1); INSERT INTO late VALUES (1, 1); ANALYZE parent, child, late";
+const INCREMENT_BY_SCAN: &str = "UPDATE parent SET v = v + 1 WHERE id < 2 RETURNING v";
+const INCREMENT_BY_KEYS: &str = "UPDATE parent SET v = v + 1 WHERE id IN (0, 1) RETURNING v";
+const ADD_TEN: &str = "UPDATE parent SET v = v + 10 WHERE id = 1";
+
+/// What the leaders on other nodes have answered to a statement's speculation.
+#[derive(Debug, PartialEq)]
+enum Validation {
+    NotRequested,
+    Accepted,
+    Refused,
+}
+
+/// A statement's values or SQLSTATE, and its validation.
+type Outcome = (Result<Vec<i64>, &'static str>, Validation);
+
+async fn speculate(client: &mut SqlClient, statement: &str) -> Outcome {
+    let before = client.world().coverage();
+    let result = client.connection().unwrap().query(statement).await;
+    let after = client.world().coverage();
+    let validation = [("speculations refused", Refused), ("speculations accepted", Accepted)]
+        .into_iter()
+        .find(|(event, _)| after.get(event) > before.get(event))
+        .map_or(NotRequested, |(_, validation)| validation);
+    (result.map(|answer| answer.rows.concat()).map_err(|error| error.sqlstate.0), validation)
+}
+
+/// Loads [`SCHEMA`] with a region for each table. Returns a client of [`GATEWAY`] and one of [`LEADER`].
+async fn set_up(fixture: &Fixture, child_leader: NodeIndex) -> (SqlClient, SqlClient) {
+    run(&mut fixture.client(LEADER), SCHEMA).await;
+    for (table, leader) in [("late", LEADER), ("child", child_leader), ("parent", LEADER)] {
+        let borders = fixture.borders(table);
+        fixture.split_at(&borders[..1]).await;
+        fixture.transfer_leader(&borders[0], leader).await;
+    }
+    fixture.place_system_leaders(PD, PD).await;
+    fixture.sleep(CATCH_UP).await;
+    // Each node finds the leaders, at an isolation level that does not speculate.
+    let lock_all = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM parent FOR UPDATE;
+        SELECT id FROM child FOR UPDATE; SELECT id FROM late FOR UPDATE; SELECT setval('child_id_seq', 1); COMMIT";
+    for node in 0..NODES {
+        run(&mut fixture.client(node), lock_all).await;
+    }
+    fixture.cluster.network().degrade((LEADER, GATEWAY), fixed_delay(LAG));
+    fixture.sleep(CATCH_UP).await;
+    (fixture.client(GATEWAY), fixture.client(LEADER))
+}
+
+/// Runs `script` in the background after `delay`.
+fn run_after(delay: Duration, mut client: SqlClient, script: &'static str) {
+    let world = client.world().clone();
+    let pause = world.sleep(Owner::Harness, delay);
+    world.spawn(Owner::Harness, async move {
+        pause.await;
+        run(&mut client, script).await;
+    });
+}
+
+/// Twice adds 10 through the leader, and at once 1 through the gateway. Returns the latter's outcomes and the sum.
+async fn increment_stale_row(fixture: Fixture) -> (Vec<Outcome>, i64) {
+    let (mut client, mut other) = set_up(&fixture, LEADER).await;
+    let mut outcomes = Vec::new();
+    for increment in [INCREMENT_BY_SCAN, INCREMENT_BY_KEYS] {
+        run(&mut other, ADD_TEN).await;
+        outcomes.push(speculate(&mut client, increment).await);
+        fixture.sleep(CATCH_UP).await;
+    }
+    (outcomes, run(&mut other, "SELECT v FROM parent WHERE id = 1").await[0])
+}
+
+#[test]
+fn a_stale_replica_loses_no_update() {
+    let outcomes = vec![(Ok(vec![11]), Refused), (Ok(vec![22]), Refused)];
+    assert_eq!(simulate(Bug::None, increment_stale_row), (outcomes, 22));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn ignoring_recent_writes_loses_updates() {
+    let outcomes = vec![(Ok(vec![1]), Accepted), (Ok(vec![2]), Accepted)];
+    assert_eq!(simulate(Bug::Kv(Planted::IgnoreRecentWrites), increment_stale_row), (outcomes, 2));
+}
+
+/// Deletes a parent. A child is committed after the children's leader has found none, and before the lock request
+/// reaches the parent's leader. Returns the outcome of the DELETE and the number of orphans.
+async fn delete_parent_with_late_lock(fixture: Fixture) -> (Outcome, i64) {
+    let (mut client, mut other) = set_up(&fixture, PD).await;
+    fixture.cluster.network().degrade((GATEWAY, LEADER), fixed_delay(2 * LAG));
+    run_after(LAG / 2, fixture.client(PD), "INSERT INTO child VALUES (2, 4)");
+    let outcome = speculate(&mut client, "DELETE FROM parent WHERE id = 4 RETURNING id").await;
+    (outcome, run(&mut other, "SELECT count(*) FROM child WHERE parent NOT IN (SELECT id FROM parent)").await[0])
+}
+
+#[test]
+fn a_child_that_commits_before_the_lock_keeps_its_parent() {
+    assert_eq!(simulate(Bug::None, delete_parent_with_late_lock), ((Err("23503"), Refused), 0));
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn validating_before_the_locks_leaves_an_orphan() {
+    let bug = Bug::Kv(Planted::ValidateBeforeLocks);
+    assert_eq!(simulate(bug, delete_parent_with_late_lock), ((Ok(vec![4]), Accepted), 1));
+}
+
+#[test]
+fn an_undone_run_leaves_no_gap_in_a_serial_column() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        let insert = "INSERT INTO child (parent) SELECT id FROM parent p
+            WHERE NOT EXISTS (SELECT 1 FROM child c WHERE c.parent = p.id) ORDER BY id LIMIT 1 RETURNING id, parent";
+        // The second run uses the value that the first has drawn.
+        run(&mut other, "INSERT INTO child (parent) VALUES (2)").await;
+        assert_eq!(speculate(&mut client, insert).await, (Ok(vec![3, 3]), Refused));
+        fixture.sleep(CATCH_UP).await;
+        // The second run inserts nothing, and returns the value to the sequence.
+        run(&mut other, "INSERT INTO child (parent) VALUES (4)").await;
+        assert_eq!(speculate(&mut client, insert).await, (Ok(vec![]), Refused));
+        assert_eq!(run(&mut client, "SELECT lastval()").await, [3]);
+        let ids = "INSERT INTO child (parent) VALUES (1); SELECT id FROM child ORDER BY id";
+        assert_eq!(run(&mut other, ids).await, [1, 2, 3, 4, 5]);
+    });
+}
+
+#[test]
+fn a_violation_fails_its_statement_and_keeps_earlier_writes() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut client, "BEGIN").await;
+        for update in ["UPDATE parent SET code = 10 WHERE id = 1", "UPDATE child SET parent = 2 WHERE id = 1"] {
+            assert_eq!(speculate(&mut client, update).await, (Ok(vec![]), Accepted), "{update}");
+        }
+        run(&mut client, "SAVEPOINT s").await;
+        for (cause, violation, expected) in [
+            ("INSERT INTO parent VALUES (5, 5, 0)", "UPDATE parent SET code = 5 WHERE id = 1", "23505"),
+            ("DELETE FROM parent WHERE id = 4", "UPDATE child SET parent = 4 WHERE id = 1", "23503"),
+        ] {
+            run(&mut other, cause).await;
+            for replica in ["stale", "current"] {
+                assert_eq!(sqlstate(&mut client, violation).await, expected, "{violation} on a {replica} replica");
+                run(&mut client, "ROLLBACK TO s").await;
+                fixture.sleep(CATCH_UP).await;
+            }
+        }
+        run(&mut client, "COMMIT").await;
+        assert_eq!(run(&mut other, "SELECT code FROM parent ORDER BY id").await, [10, 2, 3, 5]);
+        assert_eq!(run(&mut other, "SELECT parent FROM child").await, [2]);
+    });
+}
+
+#[test]
+fn an_error_from_a_stale_row_is_not_reported() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        let divide = "UPDATE parent SET v = 20 / v WHERE id < 2 RETURNING v";
+        run(&mut other, ADD_TEN).await;
+        assert_eq!(speculate(&mut client, divide).await, (Ok(vec![2]), NotRequested));
+        fixture.sleep(CATCH_UP).await;
+        assert_eq!(speculate(&mut client, divide).await, (Ok(vec![10]), Accepted));
+    });
+}
+
+#[test]
+fn a_speculative_statement_holds_its_row_locks() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut client, "BEGIN").await;
+        for update in [INCREMENT_BY_SCAN, "UPDATE child SET parent = 2 WHERE id = 1 RETURNING id"] {
+            assert_eq!(speculate(&mut client, update).await, (Ok(vec![1]), Accepted), "{update}");
+        }
+        for (row, conflicting_mode, compatible_mode) in [
+            ("parent WHERE id = 1", "SHARE", "KEY SHARE"),
+            ("child WHERE id = 1", "SHARE", "KEY SHARE"),
+            ("parent WHERE id = 2", "UPDATE", "NO KEY UPDATE"),
+        ] {
+            let conflict = format!("SELECT id FROM {row} FOR {conflicting_mode} NOWAIT");
+            assert_eq!(sqlstate(&mut other, &conflict).await, "55P03", "{conflict}");
+            run(&mut other, &format!("SELECT id FROM {row} FOR {compatible_mode} NOWAIT")).await;
+        }
+        run(&mut client, "COMMIT").await;
+        fixture.sleep(CATCH_UP).await;
+        assert_eq!(run(&mut other, "SELECT v FROM parent ORDER BY id FOR UPDATE NOWAIT").await, [1, 0, 0, 0]);
+    });
+}
+
+#[test]
+fn a_busy_row_is_waited_for() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut other, "BEGIN").await;
+        run(&mut other, ADD_TEN).await;
+        run_after(10 * LAG, other, "COMMIT");
+        // In a block, so that no retry of the transaction can hide an error.
+        run(&mut client, "BEGIN").await;
+        assert_eq!(speculate(&mut client, INCREMENT_BY_SCAN).await, (Ok(vec![11]), Refused));
+        assert_eq!(run(&mut client, "COMMIT; SELECT v FROM parent WHERE id = 1").await, [11]);
+    });
+}
+
+#[test]
+fn an_undone_run_leaves_no_deferred_check_and_no_statistics() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut client, "BEGIN").await;
+        let insert = "INSERT INTO late SELECT 2, v + 4 FROM parent WHERE id = 1 RETURNING parent";
+        assert_eq!(speculate(&mut client, insert).await, (Ok(vec![4]), Accepted));
+        run(&mut other, "UPDATE parent SET v = 1 WHERE id = 1").await;
+        let insert = "INSERT INTO late SELECT 3, v + 2 FROM parent WHERE id = 1 RETURNING parent";
+        assert_eq!(speculate(&mut client, insert).await, (Ok(vec![3]), Refused));
+        let count = "SELECT n_tup_ins FROM pg_stat_xact_user_tables WHERE relname = 'late'";
+        assert_eq!(run(&mut client, count).await, [2]);
+        // Each check locks its parent. That of the undone run would lock the row 2.
+        run(&mut client, "SET CONSTRAINTS ALL IMMEDIATE").await;
+        assert_eq!(run(&mut other, "SELECT id FROM parent ORDER BY id FOR UPDATE SKIP LOCKED").await, [1, 2]);
+        assert_eq!(run(&mut client, "COMMIT; SELECT parent FROM late ORDER BY id").await, [1, 4, 3]);
+    });
+}
+
+/// All links are slow here. Each dequeue begins while the previous one still has its locks in two regions.
+#[test]
+fn dequeues_without_a_pause_take_three_round_trips() {
+    const WARM_UP_RUNS: usize = 4;
+    const RUNS: usize = 8;
+    let schema = "CREATE TABLE job (id bigint PRIMARY KEY, due bigint NOT NULL); CREATE INDEX ON job (due);
+        INSERT INTO job SELECT g, g FROM generate_series(1, 1000) g; ANALYZE job";
+    let dequeue =
+        "DELETE FROM job WHERE id IN (SELECT id FROM job ORDER BY due LIMIT 10 FOR UPDATE SKIP LOCKED) RETURNING id";
+    simulate(Bug::None, move |fixture| async move {
+        run(&mut fixture.client(LEADER), schema).await;
+        let borders = fixture.borders("job");
+        fixture.split_at(&borders).await;
+        for border in borders {
+            fixture.transfer_leader(&border, LEADER).await;
+        }
+        fixture.place_system_leaders(PD, PD).await;
+        fixture.cluster.network().set_quality(fixed_delay(DELAY));
+        fixture.sleep(CATCH_UP).await;
+        let (mut client, mut counts, mut times) = (fixture.client(GATEWAY), Vec::new(), Vec::new());
+        let connection = client.connection().unwrap();
+        for first in (1_i64..).step_by(10).take(WARM_UP_RUNS + RUNS) {
+            let (before, began) = (connection.session().sequential_round_trips(), fixture.world.now());
+            let mut jobs = connection.run(dequeue, &[]).await.unwrap().rows.concat();
+            counts.push(connection.session().sequential_round_trips() - before);
+            times.push(fixture.world.now() - began);
+            jobs.sort_unstable();
+            assert_eq!(jobs, Vec::from_iter(first..first + 10));
+        }
+        assert_eq!(counts[WARM_UP_RUNS..], [3; RUNS], "{counts:?}");
+        // The count leaves out waits for the replica and for locks.
+        let mean = times[WARM_UP_RUNS..].iter().sum::<Duration>() / RUNS as u32;
+        assert!(mean < 7 * DELAY, "{times:?}");
+    });
+}
