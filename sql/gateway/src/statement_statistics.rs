@@ -44,6 +44,10 @@ impl Default for Statements {
 
 /// Returns whether any database has the extension `pg_stat_statements`.
 pub fn are_counted(all: &CatalogSnapshot) -> bool {
+    // Every statement asks, and hashing the name costs more than this test.
+    if all.of_kind(ObjectKind::Extension).next().is_none() {
+        return false;
+    }
     let mut extensions = all.candidates(EXTENSION).filter_map(|id| all.object(id));
     extensions.any(|object| object.kind == ObjectKind::Extension && object.name == EXTENSION)
 }
