@@ -103,3 +103,13 @@ UPDATE invoice i SET total = i.total + p.price FROM account a, product p WHERE a
 WITH parent AS (INSERT INTO contract VALUES (:key, :key, :run) RETURNING id) INSERT INTO seat SELECT id, g FROM parent, generate_series(1, 3) g;
 DELETE FROM contract WHERE code = :run;
 COMMIT;
+-- name: block with a lock, four serial keys, an UPDATE
+-- limit: 12, aim: 8
+BEGIN;
+SELECT balance FROM account WHERE number = :run FOR UPDATE;
+INSERT INTO payment (account_id, amount) VALUES (:run, 1) RETURNING id;
+INSERT INTO payment (account_id, amount) VALUES (:run, 2) RETURNING id;
+INSERT INTO payment (account_id, amount) VALUES (:run, 3) RETURNING id;
+INSERT INTO payment (account_id, amount) VALUES (:run, 4) RETURNING id;
+UPDATE account SET balance = balance + 10 WHERE id = :run;
+COMMIT;

@@ -44,8 +44,8 @@ use proto::{KeyRange, StoreId, Timestamp, wire};
 use raftstore::Instant;
 
 use self::{
-    commit::speculation::HotRows, locks::lock_heartbeat::LockHeartbeat, read::follower_read::ReadSource,
-    serializable::conflicts::ConflictTracker,
+    locks::lock_heartbeat::LockHeartbeat, read::follower_read::ReadSource, serializable::conflicts::ConflictTracker,
+    speculation::single_row::HotRows,
 };
 use crate::{
     Clock, Error, JobScheduler, Pd, Rpc, Spawn,

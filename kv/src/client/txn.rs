@@ -16,15 +16,11 @@ use parking_lot::{Mutex, MutexGuard};
 use proto::{KeyRange, StoreId, Timestamp};
 use raftstore::Instant;
 
-use super::speculation::{NEWEST_TS, SpeculationLog};
 use super::{
     Client, RoundTrips, StoreReadCounts,
     active_timestamps::TimestampGuard,
     buffer::{self, Buffer, BufferLookup, NEWEST},
-    commit::{
-        speculation::SpeculativeRead,
-        spill::{SpillReadView, SpillState},
-    },
+    commit::spill::{SpillReadView, SpillState},
     locks::{held_locks::HeldRowLocks, row_locks::LockRelease},
     read::{
         PointReadOptions,
@@ -36,6 +32,7 @@ use super::{
     },
     reinsert::Reinsertions,
     serializable::tracked_reads::TrackedReads,
+    speculation::{NEWEST_TS, SpeculationLog, single_row::SpeculativeRead},
     undo_marks::UndoMark,
 };
 use crate::Error;

@@ -2,7 +2,6 @@
 
 pub mod committer;
 pub(super) mod history;
-pub(super) mod speculation;
 pub(super) mod spill;
 mod txn_end;
 

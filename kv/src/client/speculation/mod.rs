@@ -16,8 +16,11 @@
 //!
 //! A speculating handle has the snapshot [`NEWEST_TS`], which no leader accepts. So a kind of read that is not recorded
 //! here fails, and ends the speculation. `service/speculation` has the leader's half.
+//!
+//! A transaction that changes one row by its key needs no validation of its own; its commit does that (`single_row.rs`).
 
 mod history;
+pub(super) mod single_row;
 mod validate;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@
 //! first gets five custom plans, and switches if its generic plan is as good (PostgreSQL manual, PREPARE).
 
 mod choice;
+mod repeatable;
 mod speculation;
 mod validity;
 
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use pg::{ObjectKind, Statement, WriteKind, oids};
 
 pub use choice::{CachedPlan, PlanCacheMode, PlanMaker, PlanSettings};
+pub use repeatable::is_repeatable_function;
 pub use validity::ValidCatalog;
 
 /// An analysed statement with its generic plan (PostgreSQL's `CachedPlanSource`).

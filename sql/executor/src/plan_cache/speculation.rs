@@ -2,8 +2,7 @@
 //! leave no trace.
 
 use catalog::{CatalogSnapshot, table_locks::Mode};
-use pg::WriteKind;
-use planner::plan::{ModifyTable, NodeKind};
+use planner::plan::{Access, ModifyTable, NodeKind};
 use table::write::speculation;
 
 use super::{CachedPlan, CachedQuery};
@@ -13,9 +12,11 @@ const MAX_WRITTEN_ROWS: f64 = 256.0;
 
 impl CachedPlan {
     /// Returns the statement's hash if this plan of `query`, which writes or locks rows, should speculate on this run.
+    /// `single` means that the statement is its whole transaction.
     pub fn admit_speculation(
         &self,
         query: &CachedQuery,
+        single: bool,
         catalog: &CatalogSnapshot,
         client: &kv::Client,
     ) -> Option<u64> {
@@ -25,20 +26,24 @@ impl CachedPlan {
         if !speculation::needs_other_nodes(client, tables()) || query.statement().functions().any(uses_session) {
             return None;
         }
-        let mut needs_reads = !self.scanned.is_empty() || !self.plan.ctes.is_empty();
+        let mut needs_rounds = !self.scanned.is_empty() || !self.plan.ctes.is_empty();
         for node in self.plan.nodes() {
             match &*node.kind {
                 NodeKind::SystemScan(_) | NodeKind::Columnar(_) => return None,
+                NodeKind::Scan(scan) if matches!(scan.access, Access::Nearest(_)) => return None,
                 NodeKind::ModifyTable(write) if !may_speculate(write, catalog) => return None,
                 NodeKind::ModifyTable(write) => {
-                    needs_reads |= write.on_conflict.is_some()
-                        || write.relation.tables().any(|table| speculation::insert_needs_reads(table, catalog));
+                    needs_rounds |= write.on_conflict.is_some()
+                        || write
+                            .relation
+                            .tables()
+                            .any(|table| speculation::insert_needs_rounds(table, single, catalog, client));
                 }
                 _ => {}
             }
         }
-        let shape = (query.write_kind.map(|kind: WriteKind| kind as u8), self.plan.node_count, self.plan.columns.len());
-        speculation::admit(client, tables().next().filter(|_| needs_reads)?, shape)
+        let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
+        speculation::admit(client, tables().next().filter(|_| needs_rounds)?, shape)
     }
 }
 

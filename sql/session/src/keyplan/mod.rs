@@ -111,7 +111,7 @@ impl KeyPlan {
             |selection: &Selection| matches!(&selection.access, Access::Points(points) if points.len() > 1);
         let (needs_rounds, shape) = match self {
             KeyPlan::Read(plan) => (reads_many(&plan.selection), 0),
-            KeyPlan::Insert(_) => (speculation::insert_needs_reads(table, catalog), 1),
+            KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),
             KeyPlan::Modify(plan) => {
                 let frees_keys = plan.assignments.is_none() && table.indexes.iter().any(|index| index.unique);
                 let locks_keys = frees_keys && !(single && self.writes_without_snapshot());

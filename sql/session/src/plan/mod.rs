@@ -220,11 +220,6 @@ impl StatementPlan {
         if let PlanKind::Query(statement) = &self.kind { &statement.queries } else { &[] }
     }
 
-    /// Returns whether a key plan checks or acts on values that it removes.
-    pub fn checks_keys(&self) -> bool {
-        self.constraint_checks == ConstraintChecks::Keys
-    }
-
     /// Returns the table locks to take before the statement is planned.
     pub fn locks(&self) -> &[(u32, Mode)] {
         if let PlanKind::Query(statement) = &self.kind { &statement.locks } else { &self.tables }

@@ -20,12 +20,14 @@ pub fn admit(client: &Client, table: &TableDescriptor, shape: impl Hash) -> Opti
     client.should_speculate(hash, &table.rows().start).then_some(hash)
 }
 
-/// Returns whether the constraints of a new row need reads. Otherwise an INSERT knows its keys and parents in advance,
-/// and locks them in one round trip without speculation.
-pub fn insert_needs_reads(table: &TableDescriptor, catalog: &CatalogSnapshot) -> bool {
+/// Returns whether an INSERT must read, or wait for a serial key, before it can lock. Otherwise it locks its keys and
+/// parents in one round trip without speculation. `single` means that it is its whole transaction.
+pub fn insert_needs_rounds(table: &TableDescriptor, single: bool, catalog: &CatalogSnapshot, client: &Client) -> bool {
+    let has_serial_key = || table.key.iter().any(|at| table.columns[*at].sequence.is_some());
     let is_partitioned = |id| catalog.by_id(id).is_some_and(|parent| parent.family.partitioned_by.is_some());
     let mut foreign_keys = table.foreign_keys.iter();
-    table.has_exclusion()
+    (!single && has_serial_key() && client.is_remote(&table.rows().start))
+        || table.has_exclusion()
         || table.indexes.iter().any(|index| index.is_deferrable())
         || foreign_keys.any(|key| key.index != PRIMARY_INDEX || is_partitioned(key.parent))
 }

@@ -284,3 +284,21 @@ fn dequeues_without_a_pause_take_three_round_trips() {
         assert!(mean < 7 * DELAY, "{times:?}");
     });
 }
+
+#[test]
+fn a_predicted_serial_key_is_only_used_if_the_sequence_gives_it() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        let insert = "INSERT INTO child (parent) VALUES (1) RETURNING id";
+        assert_eq!(run(&mut client, &format!("BEGIN; {insert}")).await, [2]);
+        let before = client.connection().unwrap().session().sequential_round_trips();
+        assert_eq!(run(&mut client, insert).await, [3]);
+        assert_eq!(client.connection().unwrap().session().sequential_round_trips(), before + 1);
+        assert_eq!(run(&mut other, "SELECT nextval('child_id_seq')").await, [4]);
+        // Both statements are in one message. The first predicts 4, and the second must not get its 5 again.
+        client.connection().unwrap().query(&format!("{insert}; {insert}")).await.unwrap();
+        run(&mut other, "INSERT INTO child VALUES (4, 1)").await;
+        assert_eq!(run(&mut client, "COMMIT; SELECT lastval()").await, [6]);
+        assert_eq!(run(&mut client, "SELECT id FROM child ORDER BY id").await, [1, 2, 3, 4, 5, 6]);
+    });
+}

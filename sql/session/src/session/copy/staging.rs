@@ -134,7 +134,7 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
                 to.insert(
                     &txn,
                     &rows,
-                    &[],
+                    &Default::default(),
                     WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: gateway.plant() },
                 )
                 .await?;

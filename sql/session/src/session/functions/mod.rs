@@ -25,11 +25,8 @@ use gateway::{
 use proto::wire::SignalRequest;
 
 use super::{
-    Session, SessionView, SettingsEditor, TransactionAccess,
-    settings::Settings,
-    transaction::{recording::emit_message, retry::is_repeatable_function},
-    utility::subscription::reset_subscription_statistics,
-    walsender::slots,
+    Session, SessionView, SettingsEditor, TransactionAccess, settings::Settings, transaction::recording::emit_message,
+    utility::subscription::reset_subscription_statistics, walsender::slots,
 };
 use crate::session::settings::identity;
 
@@ -67,7 +64,7 @@ impl Session {
     /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
     pub(crate) async fn call_function(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let is_transactional_message = name == "pg_logical_emit_message" && is_argument_true(arguments, 0);
-        if !is_repeatable_function(name) && !is_transactional_message {
+        if !executor::plan_cache::is_repeatable_function(name) && !is_transactional_message {
             self.transaction.note_lasting_effect();
         }
         match name {

@@ -3,16 +3,13 @@
 use std::sync::Arc;
 
 use catalog::error::SqlResult;
+use futures::future::join;
 use table::write::recorder::ChangeRecorder;
 
 use super::{query_portal::BoundPlan, run::may_come_from_stale_row};
-use crate::{
-    plan::PlanKind,
-    session::{
-        Session,
-        protocol::portal::{Portal, RunningStatement},
-    },
-};
+use crate::plan::{ConstraintChecks, PlanKind};
+use crate::session::Session;
+use crate::session::protocol::portal::{Portal, RunningStatement};
 
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
@@ -22,10 +19,11 @@ impl Session {
             return None;
         }
         let (catalog, client) = (self.snapshot(), self.gateway.client());
+        let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {
-            (PlanKind::Key(plan), _) => plan.admit_speculation(single, portal.plan.checks_keys(), &catalog, client),
+            (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
             (_, [query]) if (query.writes || !portal.is_paged) && self.transaction.is_repeatable(portal) => {
-                bound.plan.as_ref()?.admit_speculation(query, &catalog, client)
+                bound.plan.as_ref()?.admit_speculation(query, single, &catalog, client)
             }
             _ => None,
         }
@@ -51,7 +49,9 @@ impl Session {
         // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
         match self.start_plan(portal, bound, single, true).await {
             Ok(running) if !running.is_reading() => {
-                if self.guard().run(async { Ok(speculation.validate(is_whole_txn).await) }).await? {
+                let validation = join(speculation.validate(is_whole_txn), draws.validate());
+                if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
+                    draws.keep();
                     counters.end_subtransactions(depth, true);
                     return Ok(Some(running));
                 }

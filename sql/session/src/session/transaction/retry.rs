@@ -6,12 +6,10 @@
 //! - It is a *lasting effect*, such as a session's advisory lock or a FETCH from a held cursor. The statement is then
 //!   not retried, and the client gets the error.
 //!
-//! The second way is the default: a session function or a nested command has a lasting effect unless it is listed here.
-
-use std::sync::Arc;
+//! The second way is the default: a session function or a nested command has a lasting effect unless it is listed here
+//! or in [`executor::plan_cache::is_repeatable_function`].
 
 use catalog::error::SqlError;
-use executor::plan_cache::CachedQuery;
 use gateway::sequence::CurrentValues;
 use pg::{
     control::{ControlStatement, TransactionControl},
@@ -27,47 +25,6 @@ use crate::{
         settings::Values,
     },
 };
-
-/// The session functions that change nothing, or nothing that outlives a rollback. `*` stands for any end of the name.
-const REPEATABLE_FUNCTIONS: &[&str] = &[
-    "current_*",
-    "lo_*",
-    "loread",
-    "lowrite",
-    "pg_advisory_xact_lock*",
-    "pg_blocking_pids",
-    "pg_client_encoding",
-    "pg_conf_load_time",
-    "pg_current_*",
-    "pg_database_size",
-    "pg_event_trigger_*",
-    "pg_export_snapshot",
-    "pg_indexes_size",
-    "pg_notify",
-    "pg_postmaster_start_time",
-    "pg_relation_size",
-    "pg_sequence_last_value",
-    "pg_settings_get_flags",
-    "pg_sleep*",
-    "pg_stat_clear_snapshot",
-    "pg_stat_get_*",
-    "pg_stat_have_stats",
-    "pg_table_size",
-    "pg_total_relation_size",
-    "pg_try_advisory_xact_lock*",
-    "pg_xact_status",
-    "set_config",
-    "txid_*",
-    pg::LISTENING_CHANNEL,
-    pg::check_table::NAME,
-];
-
-/// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
-pub(crate) fn is_repeatable_function(name: &str) -> bool {
-    REPEATABLE_FUNCTIONS
-        .iter()
-        .any(|pattern| pattern.strip_suffix('*').map_or(name == *pattern, |prefix| name.starts_with(prefix)))
-}
 
 /// Returns whether a command that a function issues leaves nothing behind once its transaction is rolled back.
 pub(crate) fn is_repeatable_command(kind: &PlanKind) -> bool {
@@ -109,15 +66,7 @@ impl Transaction {
 
     /// Returns whether a portal's expressions and those of its tables have no lasting effect. Triggers are left out.
     pub(crate) fn is_repeatable(&self, portal: &Portal) -> bool {
-        let may_last =
-            |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
-        let may_have_effect = |query: &Arc<CachedQuery>| {
-            let mut tables = query.tables.iter().filter_map(|(id, _)| query.catalog().by_id(*id));
-            query.statement().calls_users()
-                || query.statement().functions().any(may_last)
-                || tables.any(|table| table.family.callable.has_session_expression())
-        };
-        !self.routines.is_seeded && !portal.plan.queries().iter().any(may_have_effect)
+        !self.routines.is_seeded && portal.plan.queries().iter().all(|query| query.is_repeatable())
     }
 }
 

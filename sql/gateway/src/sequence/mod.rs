@@ -13,6 +13,8 @@
 //! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. The gateway grants that
 //! mode locally, without a message to another node.
 
+mod speculation;
+
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
     fmt,
@@ -38,6 +40,8 @@ use catalog::{
 use futures::future::join_all;
 use lru::LruCache;
 use parking_lot::Mutex;
+
+pub use self::speculation::SpeculativeDraws;
 
 use crate::table_locks::{TableLockRequest, TableLocks, WeakLockRequest};
 
@@ -182,34 +186,20 @@ struct SessionValues {
     current: CurrentValues,
     /// The sequence values that the running statement has reserved in advance, by sequence id.
     prefetched: BTreeMap<u32, (Sequence, Draw, VecDeque<i64>)>,
-    /// Whether a [`SpeculativeDraws`] exists.
-    is_speculating: bool,
-}
-
-/// Keeps a speculative statement from leaving gaps. Until it is dropped, each sequence allows one draw of any size.
-pub struct SpeculativeDraws {
-    sequences: Arc<Sequences>,
-    values_before: CurrentValues,
-}
-
-impl SpeculativeDraws {
-    /// Lets the statement's next run use the same values. [`Sequences::give_back`] returns those that it leaves.
-    pub fn undo(self) {
-        self.sequences.restore(&self.values_before);
-        self.sequences.expect_calls(0);
-        for (_, draw, values) in self.sequences.session_values.lock().prefetched.values_mut() {
-            *values = draw.block.values().collect();
-        }
-    }
-}
-
-impl Drop for SpeculativeDraws {
-    fn drop(&mut self) {
-        self.sequences.session_values.lock().is_speculating = false;
-    }
+    /// While a statement speculates: the values that it has used without drawing them.
+    predictions: Option<Vec<speculation::SpeculativeDraw>>,
+    /// The history of each sequence, by its id.
+    draw_histories: BTreeMap<u32, speculation::DrawHistory>,
 }
 
 impl SessionValues {
+    /// Takes up to `count` of the values that the statement has reserved.
+    fn take_prefetched(&mut self, sequence: &Sequence, count: usize) -> Vec<i64> {
+        self.prefetched_values(sequence)
+            .map(|ahead| ahead.drain(..count.min(ahead.len())).collect())
+            .unwrap_or_default()
+    }
+
     fn prefetched_values(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
         let (cached_sequence, _, values) = self.prefetched.get_mut(&sequence.id)?;
         ((cached_sequence.value_id, &cached_sequence.options) == (sequence.value_id, &sequence.options))
@@ -291,19 +281,11 @@ impl Sequences {
         self.next_values(sequence, count).await
     }
 
-    /// Begins the draws of a speculative statement. One that cannot be undone fails with 40001.
-    pub fn speculate(self: &Arc<Self>) -> SpeculativeDraws {
-        // An undo must not revive the values of an earlier statement.
-        self.forget_ahead();
-        self.session_values.lock().is_speculating = true;
-        SpeculativeDraws { sequences: Arc::clone(self), values_before: self.current_values() }
-    }
-
     /// Draws `count` values for the running statement, unless it has some left or may not draw again.
     async fn prefetch(&self, sequence: &Sequence, count: u64) -> SqlResult<()> {
         let may_draw = {
             let mut values = self.session_values.lock();
-            let is_speculating = values.is_speculating;
+            let is_speculating = values.predictions.is_some();
             values.prefetched_values(sequence).is_none_or(|ahead| ahead.is_empty() && !is_speculating)
         };
         if may_draw && sequence.options.cache == 1 {
@@ -346,20 +328,13 @@ impl Sequences {
     }
 
     async fn next_values(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
-        let is_speculating = self.session_values.lock().is_speculating;
-        if is_speculating {
-            self.prefetch(sequence, count as u64).await?;
-        }
-        let ahead = self
-            .session_values
-            .lock()
-            .prefetched_values(sequence)
-            .map(|ahead| Vec::from_iter(ahead.drain(..count.min(ahead.len()))));
-        let mut values = ahead.unwrap_or_default();
-        if values.len() < count {
-            if is_speculating {
-                return Err(SqlError::serialization("A speculative statement needs further values of a sequence."));
-            }
+        let (mut values, is_speculating) = {
+            let mut session = self.session_values.lock();
+            (session.take_prefetched(sequence, count), session.predictions.is_some())
+        };
+        if values.len() < count && is_speculating {
+            values = Box::pin(self.draw_speculatively(sequence, count)).await?;
+        } else if values.len() < count {
             let expected_count = self.expected_calls.load(Ordering::Relaxed);
             values.extend(Box::pin(self.pools.take(sequence, count - values.len(), expected_count)).await?);
         }
