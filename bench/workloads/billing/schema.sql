@@ -8,6 +8,7 @@ CREATE TABLE meter (id bigint PRIMARY KEY, units bigint NOT NULL);
 CREATE TABLE job (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, due bigint NOT NULL);
 CREATE TABLE contract (id bigint PRIMARY KEY, code bigint NOT NULL UNIQUE, account_id bigint NOT NULL REFERENCES account);
 CREATE TABLE seat (contract_id bigint REFERENCES contract ON DELETE CASCADE, number int, PRIMARY KEY (contract_id, number));
+CREATE TABLE refund (id bigserial PRIMARY KEY, account_id bigint NOT NULL REFERENCES account DEFERRABLE INITIALLY DEFERRED);
 CREATE INDEX ON invoice (account_id, id);
 CREATE INDEX ON payment (account_id);
 CREATE INDEX ON job (due);

@@ -113,3 +113,14 @@ INSERT INTO payment (account_id, amount) VALUES (:run, 3) RETURNING id;
 INSERT INTO payment (account_id, amount) VALUES (:run, 4) RETURNING id;
 UPDATE account SET balance = balance + 10 WHERE id = :run;
 COMMIT;
+-- name: INSERT with a serial and a deferred foreign key
+-- limit: 4.5, aim: 3.3
+INSERT INTO refund (account_id) VALUES (:run) RETURNING id;
+-- name: block of three reads and an UPDATE
+-- limit: 9, aim: 6
+BEGIN;
+SELECT id, total FROM invoice WHERE account_id = :run;
+SELECT id, price FROM product WHERE id >= :run ORDER BY id LIMIT 5;
+SELECT i.total FROM account a JOIN invoice i ON i.account_id = a.id WHERE a.number = :run;
+UPDATE account SET balance = balance + 10 WHERE id = :run;
+COMMIT;

@@ -383,7 +383,7 @@ impl Txn {
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
         let snapshot = self.inner.state.lock().speculation.as_mut().map_or_else(LazyReadTs::deferred, |log| {
-            log.reads_follow_locks |= !log.locks.is_empty();
+            log.has_snapshot_after_lock |= !log.locks.is_empty();
             LazyReadTs::at(NEWEST_TS)
         });
         Txn { snapshot, barrier: None, ..self.clone() }
@@ -523,7 +523,7 @@ impl Txn {
         let reader = recorded.then(|| self.inner.clone());
         let spills = SpillReadView::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.read_source);
-        Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills)
+        Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills).with_speculation(self)
     }
 
     /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this

@@ -57,6 +57,10 @@ const SPARE_TIMESTAMPS: u32 = 32;
 /// request, within these bounds. They are far shorter than the time for which GC retains old versions.
 const SPARE_LIFETIME: std::ops::Range<Duration> = Duration::from_millis(50)..Duration::from_millis(800);
 const SPARE_ROUND_TRIPS: u32 = 10;
+/// Prefetched timestamps that last at least this long come from a distant PD. They are renewed before they expire,
+/// until none has been wanted for `SPARE_IDLE_TIME`.
+const MIN_RENEWED_LIFETIME: Duration = Duration::from_millis(200);
+const SPARE_IDLE_TIME: Duration = Duration::from_secs(30);
 /// A caller starts another request for timestamps if the last one has been in flight for this long. Otherwise a
 /// distant PD would cost it up to two round trips.
 const TIMESTAMP_REQUEST_GAP: Duration = Duration::from_millis(4);
@@ -134,6 +138,10 @@ struct TimestampQueue {
     last_request: Instant,
     /// The prefetched timestamps that remain from PD's last response, and the time at which they expire.
     prefetched: (std::ops::Range<u64>, Instant),
+    /// When to renew the prefetched timestamps; `None` if PD is near.
+    next_renewal: Option<Instant>,
+    /// When the task that renews them ends; `None` if there is no such task.
+    renewals_end: Option<Instant>,
 }
 
 impl PdClient {
@@ -473,28 +481,52 @@ impl PdClient {
                 queue.last_request = self.inner.drivers.clock.now();
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
-            let (count, spare, requested_at) =
-                (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
-            let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
-                Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
-                    // The waiting callers get the newest timestamps of the batch. The older ones are kept as prefetched
-                    // timestamps for `spare_timestamp`.
-                    let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
-                    let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
-                    let expiry = requested_at + lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
-                    let prefetched = &mut self.inner.timestamps.lock().prefetched;
-                    if first >= prefetched.0.end {
-                        *prefetched = (first..first + spare, expiry);
-                    }
-                    Ok(first + spare - 1)
-                }
-                Ok(_) => Err(unexpected_response()),
-                Err(error) => Err(error),
-            };
+            let answer = self.request_timestamps(waiting.len() as u32).await;
             for (waiter, position) in waiting.into_iter().zip(1..) {
                 // If a caller has stopped waiting, its timestamp simply stays unused.
                 let _ = waiter.send(answer.clone().map(|before| Timestamp(before + position)));
             }
+        }
+    }
+
+    /// Asks PD for `wanted` consecutive timestamps, and returns the number before the first. The same request replaces
+    /// the prefetched timestamps, with older ones than those.
+    async fn request_timestamps(&self, wanted: u32) -> Result<u64, PdError> {
+        let (count, requested_at) = (wanted + SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
+        let request = TimestampRequest { count, spare: SPARE_TIMESTAMPS };
+        let first = match self.call(Body::Timestamp(request), self.deadline()).await? {
+            Out::Timestamp(t) if t.count == count && t.last >= u64::from(count) => t.last - u64::from(count) + 1,
+            _ => return Err(unexpected_response()),
+        };
+        let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
+        let lifetime = lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
+        let (mut queue, spares_end) = (self.inner.timestamps.lock(), first + u64::from(SPARE_TIMESTAMPS));
+        if first >= queue.prefetched.0.end {
+            queue.prefetched = (first..spares_end, requested_at + lifetime);
+            queue.next_renewal = (lifetime >= MIN_RENEWED_LIFETIME).then(|| requested_at + lifetime / 2);
+        }
+        Ok(spares_end - 1)
+    }
+}
+
+/// Renews the prefetched timestamps, so that a write after a pause need not wait for PD before it locks.
+async fn renew_spare_timestamps(client: std::sync::Weak<Inner>, clock: Arc<dyn Clock>) {
+    while let Some(inner) = client.upgrade() {
+        let pause = {
+            let (mut queue, now) = (inner.timestamps.lock(), clock.now());
+            let Some(due) = queue.next_renewal.filter(|_| queue.renewals_end > Some(now)) else {
+                queue.renewals_end = None;
+                return;
+            };
+            queue.next_renewal.take_if(|_| due <= now);
+            due.since(now)
+        };
+        if pause.is_zero() {
+            // Only a response schedules the next renewal, so a failure ends the task.
+            let _ = PdClient { inner }.request_timestamps(1).await;
+        } else {
+            drop(inner);
+            clock.sleep(pause).await;
         }
     }
 }
@@ -543,8 +575,14 @@ impl kv::Pd for PdClient {
         if let Some(spare_ts) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
             return Some(spare_ts);
         }
-        let (spare, expiry) = &mut self.inner.timestamps.lock().prefetched;
-        spare.next().filter(|_| self.inner.drivers.clock.now() < *expiry).map(Timestamp)
+        let PdClientDrivers { clock, spawn, .. } = &self.inner.drivers;
+        let (mut queue, now) = (self.inner.timestamps.lock(), clock.now());
+        let spare = queue.prefetched.0.next().filter(|_| now < queue.prefetched.1).map(Timestamp);
+        if queue.next_renewal.is_some() && queue.renewals_end.replace(now + SPARE_IDLE_TIME).is_none() {
+            drop(queue);
+            spawn.spawn(Box::pin(renew_spare_timestamps(Arc::downgrade(&self.inner), Arc::clone(clock))));
+        }
+        spare
     }
 
     fn is_remote(&self) -> bool {

@@ -170,3 +170,32 @@ async fn joins_and_index_scans_read_the_last_commit_from_their_own_replicas() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_would_loop_on_a_stale_row_ends() {
+    let cluster = Cluster::start_ready(3).await;
+    for scheduler in ["balance-leader", "colocate-leader"] {
+        cluster.nodes()[0].ctl(&["scheduler", "disable", scheduler]).expect("switches");
+    }
+    let setup = "CREATE TABLE walk (id int PRIMARY KEY, step int, steps bigint); INSERT INTO walk VALUES (1, 1, 0)";
+    cluster.nodes()[0].connect().await.expect("it serves").batch_execute(setup).await.expect("the table is new");
+    let (leader, follower) =
+        wait::until("one node leads all but PD", LIMIT, || async { lead_elsewhere(&cluster).await }).await;
+    let writer = cluster.nodes()[leader].connect().await.expect("it serves");
+    let client = cluster.nodes()[follower].connect().await.expect("it serves");
+    client.batch_execute("SET statement_timeout = '30s'").await.expect("a setting");
+    let update =
+        "UPDATE walk SET steps = (WITH RECURSIVE r (i) AS (SELECT 0 UNION ALL SELECT i + step FROM r WHERE i < 5)
+        SELECT count(*) FROM r) WHERE id = 1 RETURNING steps";
+    let update = client.prepare(update).await.expect("it is valid");
+    wait::until("a speculative run has reached its time limit", LIMIT, || async {
+        // A follower learns of a commit with the leader's next message, so its newest row has the step 0.
+        writer.batch_execute("UPDATE walk SET step = 0 WHERE id = 1").await?;
+        writer.batch_execute("UPDATE walk SET step = 1 WHERE id = 1").await?;
+        let watch = Stopwatch::start();
+        assert_eq!(client.query_one(&update, &[]).await.expect("it ends").get::<_, i64>(0), 6);
+        ensure!(watch.elapsed() >= Duration::from_secs(1), "the replica was current");
+        Ok(())
+    })
+    .await;
+}

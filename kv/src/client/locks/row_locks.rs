@@ -632,8 +632,11 @@ impl Client {
         released: BTreeMap<StoreId, Vec<Bytes>>,
         downgrade: Downgrade,
     ) {
+        let is_remote = released.keys().any(|store| Some(*store) != self.inner.rpc.local_store());
         if let Some(release) = self.start_release(start_ts, released, downgrade) {
+            let mark = crate::critical_path::PathMark::now();
             release.await;
+            mark.record(u64::from(is_remote));
         }
     }
 

@@ -6,13 +6,16 @@ use bytes::Bytes;
 use futures::{FutureExt, channel::oneshot};
 use proto::{
     KeyRange, Timestamp,
-    wire::{NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
+    wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
-use super::{follower_read::ReadSource, snapshot::LazyReadTs, unexpected_key_error, wrong_answer};
+use super::{follower_read::ReadSource, snapshot::LazyReadTs, spans::SpanOptions, unexpected_key_error, wrong_answer};
 use crate::{
     Error, ScanChunk,
-    client::{Client, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockResolveState, txn},
+    client::{
+        Client, Txn, buffer::BufferLookup, commit::spill::SpillReadView, locks::resolver::LockResolveState,
+        speculation::misspeculation, txn,
+    },
     error::KeyErrorClass,
 };
 
@@ -70,6 +73,8 @@ pub struct Scan {
     remaining_rows: Option<u64>,
     changed_after: Timestamp,
     nearest: Option<Box<NearestSearch>>,
+    /// The handle that makes and records the reads, if it speculates.
+    speculation: Option<Box<Txn>>,
     pending_page: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
@@ -106,8 +111,14 @@ impl Scan {
             remaining_rows: left,
             changed_after: Timestamp::ZERO,
             nearest: None,
+            speculation: None,
             pending_page: None,
         }
+    }
+
+    /// Makes the scan a part of the speculation of `txn`, if it has one.
+    pub(crate) fn with_speculation(self, txn: &Txn) -> Self {
+        Scan { speculation: txn.is_speculating().then(|| Box::new(txn.clone())), ..self }
     }
 
     /// Restricts the scan to keys that were written or deleted after `ts`.
@@ -147,7 +158,15 @@ impl Scan {
             None => {
                 let Some(rest) = self.remaining_range.take() else { return Ok(None) };
                 let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
-                fetch(&self.client, self.request(rest, read_ts), self.source).await?
+                let request = self.request(rest, read_ts);
+                match &self.speculation {
+                    Some(txn)
+                        if self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0 =>
+                    {
+                        Box::pin(fetch_speculatively(txn, request)).await?
+                    }
+                    _ => fetch(&self.client, request, self.source).await?,
+                }
             }
         };
         if let Some(reader) = &self.serializable_txn {
@@ -194,7 +213,11 @@ impl Scan {
     }
 
     fn prefetch(&mut self) {
-        if self.remaining_rows == Some(0) || self.options.on_demand || self.nearest.is_some() {
+        if self.remaining_rows == Some(0)
+            || self.options.on_demand
+            || self.nearest.is_some()
+            || self.speculation.is_some()
+        {
             return;
         }
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
@@ -282,6 +305,18 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> R
         let (covered, rest) = split_scanned_range(&range, part, &response, request.reverse);
         return Ok(FetchedPage { scanned_range: covered, remaining_range: rest, response, chunk });
     }
+}
+
+/// Like [`fetch`], for plain rows from this node's replica.
+async fn fetch_speculatively(txn: &Txn, request: ScanRequest) -> Result<FetchedPage, Error> {
+    let spans = [KeyRange::from(request.range.unwrap_or_default())];
+    let options = SpanOptions { limit: request.limit as usize, reverse: request.reverse };
+    let at = txn.point_read_options(Timestamp(request.read_ts));
+    let page = txn.client().read_spans(&spans, options, at).await?.pop().ok_or_else(misspeculation)?;
+    let scanned_range = page.scanned_range(&spans[0], options.reverse).ok_or_else(misspeculation)?;
+    let pair = |(key, value)| KeyValue { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) };
+    let response = ScanResponse { pairs: page.rows.iter().map(pair).collect(), ..ScanResponse::default() };
+    Ok(FetchedPage { scanned_range, remaining_range: page.rest, response, chunk: None })
 }
 
 /// Returns the part of `range` that a scan response has covered, and the remainder.

@@ -53,7 +53,7 @@ pub struct SpanPage {
 
 impl SpanPage {
     /// Returns the part of `span` that was scanned for this page, or `None` if nothing of it was.
-    fn scanned_range(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
+    pub(super) fn scanned_range(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
             Some(rest) if rest == span => None,
@@ -179,7 +179,7 @@ fn merge(
 }
 
 impl Client {
-    async fn read_spans(
+    pub(super) async fn read_spans(
         &self,
         spans: &[KeyRange],
         options: SpanOptions,

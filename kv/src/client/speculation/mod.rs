@@ -1,4 +1,4 @@
-//! Speculative execution: a READ COMMITTED statement that writes or locks rows costs one round trip, whatever it reads.
+//! Speculative execution: a READ COMMITTED statement costs one round trip, whatever it reads and locks.
 //!
 //! ```text
 //!   run        reads: the newest rows of this node's replicas     locks: only noted     writes: buffered, as always
@@ -76,7 +76,9 @@ pub(crate) struct SpeculationLog {
     pub(super) locks: Vec<DeferredLock>,
     label: Bytes,
     /// Whether the statement has asked for a fresh snapshot after a lock.
-    pub(super) reads_follow_locks: bool,
+    pub(super) has_snapshot_after_lock: bool,
+    /// Whether it has read since then.
+    reads_follow_locks: bool,
     /// Set by any failure, because a caller might ignore the error.
     has_failed: bool,
 }
@@ -99,6 +101,9 @@ pub struct Speculation {
 }
 
 impl Speculation {
+    /// The time after which the caller must end the run. On stale rows, a statement might compute for ever.
+    pub const MAX_RUN_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+
     /// Undoes the statement's writes and locks. An error ends the transaction.
     pub async fn undo(self) -> Result<(), Error> {
         self.txn.inner.state.lock().speculation = None;
@@ -194,6 +199,7 @@ impl Txn {
         };
         let index = self.with_log(|log| {
             let progress = progress?;
+            log.reads_follow_locks |= log.has_snapshot_after_lock;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
             let new = || ReplicaReads { route: route.clone(), replica, spans: Vec::new() };

@@ -7,15 +7,21 @@ use table::write::speculation;
 
 use super::{CachedPlan, CachedQuery};
 
-/// A statement that is expected to write more rows than this does not speculate.
-const MAX_WRITTEN_ROWS: f64 = 256.0;
+/// A statement that is expected to write or return more rows than this does not speculate.
+const MAX_ROWS: f64 = 256.0;
+/// A plain read does not speculate if its estimated time is above this, in microseconds.
+const MAX_READ_COST: f64 = 1000.0;
+/// The VOLATILE functions whose calls leave no trace in a run that is undone.
+const UNDOABLE_FUNCTIONS: [&str; 7] =
+    ["clock_timestamp", "currval", "gen_random_uuid", "lastval", "nextval", "random", "timeofday"];
 
 impl CachedPlan {
-    /// Returns the statement's hash if this plan of `query`, which writes or locks rows, should speculate on this run.
+    /// Returns the statement's hash if this plan of `query` should speculate on this run.
     /// `single` means that the statement is its whole transaction.
     pub fn admit_speculation(
         &self,
         query: &CachedQuery,
+        takes_locks: bool,
         single: bool,
         catalog: &CatalogSnapshot,
         client: &kv::Client,
@@ -23,7 +29,13 @@ impl CachedPlan {
         let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         let uses_session =
             |name| pg::overrides::is_sessions(name) && name != "current_setting" || name == pg::CURRENT_OF;
-        if !speculation::needs_other_nodes(client, tables()) || query.statement().functions().any(uses_session) {
+        let estimate = &self.plan.root.estimate;
+        let is_long_read = !takes_locks && (estimate.rows > MAX_ROWS || estimate.total > MAX_READ_COST);
+        if is_long_read
+            || !speculation::saves_round_trips(client, takes_locks, tables())
+            || query.statement().functions().any(uses_session)
+            || !query.statement().volatile_functions().all(|name| UNDOABLE_FUNCTIONS.contains(&name))
+        {
             return None;
         }
         let mut needs_rounds = !self.scanned.is_empty() || !self.plan.ctes.is_empty();
@@ -54,7 +66,7 @@ fn may_speculate(write: &ModifyTable, catalog: &CatalogSnapshot) -> bool {
         mode == Mode::RowExclusive && (needs_session || catalog.has_triggers(id) || catalog.has_rules(id))
     };
     let mut action_tables = write.relation.tables().flat_map(|table| catalog.reached_from(table.id));
-    write.input.estimate.rows <= MAX_WRITTEN_ROWS
+    write.input.estimate.rows <= MAX_ROWS
         && write.relation.table.is_some()
         && !write.effects.has_triggers
         && !(write.effects.queues_events && action_tables.any(runs_code))

@@ -1,6 +1,7 @@
 //! `nextval` in a speculative statement ([`kv::Speculation`]).
 //!
 //! A run that is undone must leave no gap. So each sequence allows one draw, which the next run uses or gives back.
+//! Only a draw that outlasts the run's time limit, as in a failover, is lost.
 //!
 //! A new serial key can be locked only once it is known, which takes two round trips. But a session that has had the
 //! sequence to itself can predict its values. It draws them during the validation, and runs again if they differ.

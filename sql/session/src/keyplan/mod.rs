@@ -97,7 +97,7 @@ impl KeyPlan {
         matches!(self, KeyPlan::Read(ReadPlan { lock: None, selection: Selection { index: Some(_), access: Access::Points(points), .. }, .. }) if points.len() == 1)
     }
 
-    /// Returns the plan's hash if it should speculate on this run, because one request cannot take all its locks.
+    /// Returns the plan's hash if it should speculate on this run, because one request cannot do all its work.
     /// `single` means that the statement is its whole transaction.
     pub fn admit_speculation(
         &self,
@@ -108,9 +108,9 @@ impl KeyPlan {
     ) -> Option<u64> {
         let table = &self.target().table;
         let reads_many =
-            |selection: &Selection| matches!(&selection.access, Access::Points(points) if points.len() > 1);
+            |selection: &Selection| !matches!(&selection.access, Access::Points(points) if points.len() <= 1);
         let (needs_rounds, shape) = match self {
-            KeyPlan::Read(plan) => (reads_many(&plan.selection), 0),
+            KeyPlan::Read(plan) => (reads_many(&plan.selection), usize::from(plan.limit.is_some())),
             KeyPlan::Insert(_) => (speculation::insert_needs_rounds(table, single, catalog, client), 1),
             KeyPlan::Modify(plan) => {
                 let frees_keys = plan.assignments.is_none() && table.indexes.iter().any(|index| index.unique);
@@ -119,8 +119,9 @@ impl KeyPlan {
                 (checks_keys || locks_keys || run::assigns_key(plan) || reads_many(&plan.selection), shape)
             }
         };
-        (needs_rounds && speculation::needs_other_nodes(client, [table].into_iter()))
-            .then(|| speculation::admit(client, table, shape))?
+        let takes_locks = self.writes() || self.reads_for_write();
+        (needs_rounds && speculation::saves_round_trips(client, takes_locks, [table].into_iter()))
+            .then(|| speculation::admit(client, table, (shape, takes_locks, self.scanned())))?
     }
 
     /// Returns whether the plan is an INSERT, UPDATE or DELETE.

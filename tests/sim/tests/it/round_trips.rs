@@ -15,8 +15,8 @@ const STATEMENTS: &str = include_str!("../../../../bench/workloads/billing/state
 const GOLDEN_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/round_trips.out");
 /// The rows of each table: enough for the planner to choose indexes.
 const ROWS: i64 = 1000;
-/// The pause before each run, in which the cleanup of the previous commit ends.
-const PAUSE: Duration = Duration::from_millis(250);
+/// The pause before each run, in which the cleanup of the previous commit reaches all replicas.
+const PAUSE: Duration = Duration::from_millis(450);
 /// The runs of a section through each node. The fastest counts, because the others may fill caches, wake regions or
 /// queue behind background work.
 const RUNS: usize = 3;

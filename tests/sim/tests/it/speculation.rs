@@ -302,3 +302,54 @@ fn a_predicted_serial_key_is_only_used_if_the_sequence_gives_it() {
         assert_eq!(run(&mut client, "SELECT id FROM child ORDER BY id").await, [1, 2, 3, 4, 5, 6]);
     });
 }
+
+#[test]
+fn a_read_in_a_block_sees_each_commit_and_its_own_writes() {
+    for read in [
+        "SELECT v FROM parent WHERE id < 4 ORDER BY id LIMIT 2",
+        "SELECT v FROM parent WHERE code < 4 ORDER BY code",
+        "SELECT a.v FROM parent a JOIN parent b ON b.code = a.id WHERE b.id < 4 ORDER BY a.id",
+    ] {
+        simulate(Bug::None, move |fixture| async move {
+            let (mut client, mut other) = set_up(&fixture, LEADER).await;
+            run(&mut client, "BEGIN; DELETE FROM parent WHERE id = 2; UPDATE parent SET v = 7 WHERE id = 3").await;
+            assert_eq!(speculate(&mut client, read).await, (Ok(vec![0, 7]), Accepted), "{read}");
+            run(&mut other, ADD_TEN).await;
+            assert_eq!(speculate(&mut client, read).await, (Ok(vec![10, 7]), Refused), "{read}");
+        });
+    }
+}
+
+#[test]
+fn a_single_statement_checks_its_deferred_keys_in_the_validation() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        assert_eq!(
+            speculate(&mut client, "INSERT INTO late VALUES (2, 2) RETURNING id").await,
+            (Ok(vec![2]), Accepted)
+        );
+        run(&mut other, "DELETE FROM parent WHERE id = 4").await;
+        assert_eq!(sqlstate(&mut client, "INSERT INTO late VALUES (3, 4)").await, "23503");
+        run(&mut other, "INSERT INTO late VALUES (4, 3)").await;
+        assert_eq!(sqlstate(&mut client, "DELETE FROM parent WHERE id = 3").await, "23503");
+        assert_eq!(
+            run(&mut other, "SELECT p.id FROM late l JOIN parent p ON p.id = l.parent ORDER BY 1").await,
+            [1, 2, 3]
+        );
+    });
+}
+
+#[test]
+fn a_volatile_function_with_an_effect_does_not_speculate() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, _) = set_up(&fixture, LEADER).await;
+        for (condition, outcome) in [
+            ("random() < 2", (Ok(vec![1]), Accepted)),
+            ("(id = 1 OR pg_replication_slot_advance('unused', '0/1') IS NULL)", (Ok(vec![2]), NotRequested)),
+        ] {
+            let update = format!("UPDATE parent SET v = v + 1 WHERE id < 2 AND {condition} RETURNING v");
+            assert_eq!(speculate(&mut client, &update).await, outcome, "{condition}");
+            fixture.sleep(CATCH_UP).await;
+        }
+    });
+}

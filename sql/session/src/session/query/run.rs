@@ -505,6 +505,25 @@ impl Session {
         }
     }
 
+    /// Queues the next batch of a key plan's scan for the client. Returns false if no such scan is running.
+    pub(super) async fn fetch_key_rows(&mut self, running: &mut RunningStatement) -> SqlResult<bool> {
+        let page = match &mut running.source {
+            RowSource::Range(range) => run_interruptible(self, range.next()).await?,
+            RowSource::Index(index) => run_interruptible(self, index.next()).await?.map(keyrun::RangePage::Computed),
+            _ => return Ok(false),
+        };
+        self.transaction.check_schema_current(&self.catalog)?;
+        let (shape, batches) = (Arc::clone(&running.shape), &mut running.ready_batches);
+        match page {
+            Some(keyrun::RangePage::Stored(rows)) => batches.push_back(RowBatch::from_stored(shape, rows)),
+            Some(keyrun::RangePage::Computed(rows)) => {
+                batches.push_back(RowBatch::from_datums(shape, rows.count, rows.datums))
+            }
+            None => running.source = RowSource::Nothing,
+        }
+        Ok(true)
+    }
+
     /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
     fn fetch_from_source<'a>(
         &'a mut self,
@@ -531,21 +550,7 @@ impl Session {
                     fetched.and(if pauses { access.return_unused_values() } else { access.guard().check(0) })?;
                 }
                 RowSource::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
-                RowSource::Range(range) => {
-                    let rows = run_interruptible(self, range.next()).await?;
-                    self.transaction.check_schema_current(&self.catalog)?;
-                    let shape = Arc::clone(&running.shape);
-                    running.queue_batch(rows.map(|page| match page {
-                        keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
-                        keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
-                    }));
-                }
-                RowSource::Index(index) => {
-                    let rows = run_interruptible(self, index.next()).await?;
-                    self.transaction.check_schema_current(&self.catalog)?;
-                    let shape = Arc::clone(&running.shape);
-                    running.queue_batch(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
-                }
+                RowSource::Range(_) | RowSource::Index(_) => _ = self.fetch_key_rows(running).await?,
                 RowSource::CopyOut(copy) => {
                     let step = copy.next_step(self).await?;
                     if step.is_none() {
@@ -668,19 +673,9 @@ fn run_key_plan<'a>(
     })
 }
 
-impl RunningStatement {
-    /// Queues the next batch of result rows for the client; `None` means that there are no more.
-    fn queue_batch(&mut self, rows: Option<RowBatch>) {
-        match rows {
-            None => self.source = RowSource::Nothing,
-            Some(rows) => self.ready_batches.push_back(rows),
-        }
-    }
-}
-
 /// Returns whether an error may be due to an outdated row read from a follower. That holds for all errors except a lost
 /// connection, an unknown commit outcome, a lack of resources and a cancel.
-pub(super) fn may_come_from_stale_row(error: &SqlError) -> bool {
+fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 

@@ -1,4 +1,4 @@
-//! Runs a short write speculatively ([`kv::Speculation`]), and removes its traces from the session if that fails.
+//! Runs a short statement speculatively ([`kv::Speculation`]), and removes its traces from the session if that fails.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use catalog::error::SqlResult;
 use futures::future::join;
 use table::write::recorder::ChangeRecorder;
 
-use super::{query_portal::BoundPlan, run::may_come_from_stale_row};
+use super::query_portal::BoundPlan;
 use crate::plan::{ConstraintChecks, PlanKind};
 use crate::session::Session;
 use crate::session::protocol::portal::{Portal, RunningStatement};
@@ -14,8 +14,9 @@ use crate::session::protocol::portal::{Portal, RunningStatement};
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
     pub(super) fn admit_speculation(&mut self, portal: &Portal, bound: &BoundPlan, single: bool) -> Option<u64> {
-        let open = self.transaction.as_open_mut().filter(|_| portal.plan.writes && portal.cursor.is_none())?;
-        if open.isolation.keeps_snapshot() || open.pending.is_some() {
+        let open = self.transaction.as_open_mut().filter(|_| portal.cursor.is_none())?;
+        let is_current_read = open.explicit && !open.reads_nearest && !portal.is_paged && portal.plan.as_of.is_none();
+        if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
             return None;
         }
         let (catalog, client) = (self.snapshot(), self.gateway.client());
@@ -23,7 +24,7 @@ impl Session {
         match (&portal.plan.kind, portal.plan.queries()) {
             (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
             (_, [query]) if (query.writes || !portal.is_paged) && self.transaction.is_repeatable(portal) => {
-                bound.plan.as_ref()?.admit_speculation(query, single, &catalog, client)
+                bound.plan.as_ref()?.admit_speculation(query, portal.plan.writes, single, &catalog, client)
             }
             _ => None,
         }
@@ -46,18 +47,27 @@ impl Session {
         let (counters, depth) = (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
         counters.begin_subtransaction(depth + 1);
         let draws = self.backend.sequences.speculate();
-        // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
-        match self.start_plan(portal, bound, single, true).await {
-            Ok(running) if !running.is_reading() => {
-                let validation = join(speculation.validate(is_whole_txn), draws.validate());
-                if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
-                    draws.keep();
-                    counters.end_subtransactions(depth, true);
-                    return Ok(Some(running));
-                }
+        let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
+        let deadline = self.deadline.replace(self.deadline.map_or(run_deadline, |at| at.min(run_deadline)));
+        let result: SqlResult<_> = async {
+            // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
+            let mut running = self.start_plan(portal, bound, single, true).await?;
+            while self.fetch_key_rows(&mut running).await? {}
+            if is_whole_txn {
+                self.check_deferred("COMMIT", true).await?;
             }
-            Err(error) if !may_come_from_stale_row(&error) => return Err(error),
-            _ => {}
+            Ok(running)
+        }
+        .await;
+        self.deadline = deadline;
+        // Any error may come from a stale row. The ordinary run meets a real one again.
+        if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
+            let validation = join(speculation.validate(is_whole_txn), draws.validate());
+            if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
+                draws.keep();
+                counters.end_subtransactions(depth, true);
+                return Ok(Some(running));
+            }
         }
         speculation.undo().await?;
         draws.undo();
@@ -69,6 +79,6 @@ impl Session {
         // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
         open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
         ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
-        Ok(None)
+        self.backend.cancel.check().map(|()| None)
     }
 }
