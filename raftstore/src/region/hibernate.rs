@@ -22,6 +22,11 @@ use crate::clock::Instant;
 
 /// The number of idle election timeouts after which a leader asks its followers to hibernate.
 const IDLE_ELECTIONS: u32 = 2;
+/// A read under the lease does not restart the idle count, so a region that is only read would keep falling asleep. It
+/// counts as in use if a read wakes it again within this many election timeouts.
+const READ_WINDOW_ELECTIONS: u32 = 6;
+/// The number of election timeouts for which a region in use stays awake.
+const IN_USE_ELECTIONS: u32 = 30;
 
 /// A replica's hibernation state.
 #[derive(Default)]
@@ -35,13 +40,17 @@ pub(super) struct Hibernation {
     agreed: BTreeSet<PeerId>,
     /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
     grace_ticks: u32,
+    /// Until when a wake-up by a read shows that the region is in use.
+    read_window_end: Option<Instant>,
+    /// The remaining ticks for which a region in use stays awake.
+    in_use_ticks: u32,
 }
 
 impl Hibernation {
     /// Leaves hibernation and resets the idle count.
     fn end(&mut self) {
-        let (quiet_since, grace_ticks) = (self.quiet_since, self.grace_ticks);
-        *self = Hibernation { quiet_since, grace_ticks, ..Hibernation::default() };
+        (self.hibernating, self.idle_ticks) = (false, 0);
+        self.agreed.clear();
     }
 
     /// Records that a message from the leader has arrived, so that `quiet_since` no longer applies.
@@ -69,6 +78,16 @@ impl Replica {
             }
         }
         self.hibernation.end();
+    }
+
+    /// Like [`Self::wake`], for a ReadIndex request.
+    pub(super) fn wake_for_read(&mut self, now: Instant) {
+        if self.is_hibernating() && self.is_leader() {
+            let (state, ticks) = (&mut self.hibernation, self.config.election_ticks);
+            state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTIONS * ticks } else { 0 };
+            state.read_window_end = Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTIONS * ticks));
+        }
+        self.wake();
     }
 
     /// Whether this leader has just left hibernation, and does not know yet which peers are alive.
@@ -104,6 +123,7 @@ impl Replica {
     /// enough and all other peers have agreed to hibernate.
     pub(super) fn tick_idle(&mut self) {
         self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
+        self.hibernation.in_use_ticks = self.hibernation.in_use_ticks.saturating_sub(1);
         if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
             self.hibernation.end();
             return;
@@ -118,7 +138,7 @@ impl Replica {
     }
 
     fn wants_to_hibernate(&self) -> bool {
-        self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
+        self.hibernation.in_use_ticks == 0 && self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
     }
 
     /// Returns whether to set the `sleeps` flag on an outgoing message of this type. On a heartbeat the flag asks the

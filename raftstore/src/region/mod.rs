@@ -425,8 +425,8 @@ impl Replica {
     }
 
     /// Queues a ReadIndex request, or answers it with a refusal.
-    pub(crate) fn request_read_index(&mut self, ticket: RequestId, target: &Target, out: &mut Outbox) {
-        self.wake();
+    pub(crate) fn request_read_index(&mut self, now: Instant, ticket: RequestId, target: &Target, out: &mut Outbox) {
+        self.wake_for_read(now);
         let refusal = match self.check_target(target) {
             Err(refusal) => refusal,
             Ok(()) if self.reads.len() >= self.config.limits.inbox_requests => {

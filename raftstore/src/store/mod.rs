@@ -219,7 +219,7 @@ impl StoreCore {
                 }
             }
             Event::Read(ticket, target) => match self.touch_replica(target.region) {
-                Some(replica) => replica.request_read_index(ticket, &target, out),
+                Some(replica) => replica.request_read_index(now, ticket, &target, out),
                 None => out.replies.push(no_replica_read_reply(ticket, target.region)),
             },
             // `Look` asks for the replicas' current state to be published. That always happens before replies are

@@ -144,6 +144,11 @@ impl Txn {
         Some(Speculation { txn: self.clone(), statement, savepoint })
     }
 
+    /// Fails if a statement of the transaction is speculating, and ends that run. For an action that cannot be undone.
+    pub fn forbid_speculation(&self) -> Result<(), Error> {
+        self.inner.state.lock().forbid_speculation()
+    }
+
     /// Returns whether this handle reads speculatively, and defers its row locks.
     pub fn is_speculating(&self) -> bool {
         self.read_ts_taken() == Some(NEWEST_TS)

@@ -27,8 +27,7 @@ impl CachedPlan {
         client: &kv::Client,
     ) -> Option<u64> {
         let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
-        let uses_session =
-            |name| pg::overrides::is_sessions(name) && name != "current_setting" || name == pg::CURRENT_OF;
+        let uses_session = |name| pg::overrides::is_sessions(name) && name != "current_setting";
         let estimate = &self.plan.root.estimate;
         let is_long_read = !takes_locks && (estimate.rows > MAX_ROWS || estimate.total > MAX_READ_COST);
         if is_long_read

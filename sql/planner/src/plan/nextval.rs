@@ -1,8 +1,8 @@
 //! Finds the node of an INSERT that may draw the sequence values of many rows in one request.
 //!
 //! That node reads its input ahead to count the rows, so it draws exactly the values that it needs. Nothing may be able
-//! to tell this from a draw for each row: no other node uses a sequence, no trigger or function of a user runs between
-//! the rows, and no function waits.
+//! to tell this from a draw for each row: no trigger or function of a user runs between the rows, and no function
+//! waits. Only the statement's other INSERTs may use sequences too, and not the same ones.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +27,9 @@ impl Plan {
         let roots = self.ctes.iter().map(|cte| &cte.root).chain([&self.root]);
         let writes =
             roots.filter_map(|root| if let NodeKind::ModifyTable(write) = &*root.kind { Some(write) } else { None });
-        let mut inserts = writes.clone().filter(|write| write.kind == WriteKind::Insert);
-        let batch_node = inserts.find_map(|insert| drawing_node(&insert.input))?;
+        let inserts = writes.clone().filter(|write| write.kind == WriteKind::Insert);
+        let draws = Vec::from_iter(inserts.filter_map(|insert| drawing_node(&insert.input)));
+        let (batch_node, _) = draws.iter().find(|(node, _)| !has_one_row(node))?;
         // The order of two writes to one table can decide whether a key is a duplicate.
         let mut tables = BTreeSet::new();
         for write in writes {
@@ -37,9 +38,18 @@ impl Plan {
                 return None;
             }
         }
+
+        // A sequence that is named by a text could be any.
+        let mut oids = BTreeSet::new();
+        let is_new_oid = |sequence: &&Value| matches!(sequence, Value::Oid(oid) if oids.insert(*oid));
+        if draws.len() > 1 && !draws.iter().flat_map(|(_, sequences)| sequences).all(is_new_oid) {
+            return None;
+        }
         let nodes = self.nodes();
         let callers = |test: fn(u32) -> bool| nodes.iter().filter(|node| calls(&node.exprs(), test)).count();
-        (callers(|oid| oid == NEXTVAL) == 1 && callers(|oid| oid == RANDOM) <= 1 && callers(has_other_effect) == 0)
+        (callers(|oid| oid == NEXTVAL) == draws.len()
+            && callers(|oid| oid == RANDOM) <= 1
+            && callers(has_other_effect) == 0)
             .then_some(batch_node.id)
     }
 }
@@ -57,22 +67,27 @@ fn calls(exprs: &[&Expr], test: fn(u32) -> bool) -> bool {
     exprs.iter().any(|expr| expr.find(0, &mut is_call).is_some())
 }
 
-/// Returns the node that draws from the same sequences for each of the several rows of an INSERT's `input`.
-fn drawing_node(input: &Node) -> Option<&Node> {
+/// Returns the node that draws from the same sequences for each row of an INSERT's `input`, and those sequences.
+fn drawing_node(input: &Node) -> Option<(&Node, Vec<&Value>)> {
     match &*input.kind {
-        NodeKind::Project(project) => match &*project.input.kind {
-            NodeKind::Values(values) if values.rows.len() < 2 => None,
-            _ if sequences_of(project.columns.iter().map(|(_, scalar)| scalar))?.is_empty() => {
-                drawing_node(&project.input)
-            }
-            _ => Some(input),
-        },
-        NodeKind::Values(values) if values.rows.len() > 1 => {
+        NodeKind::Project(project) => {
+            let sequences = sequences_of(project.columns.iter().map(|(_, scalar)| scalar))?;
+            if sequences.is_empty() { drawing_node(&project.input) } else { Some((input, sequences)) }
+        }
+        NodeKind::Values(values) => {
             let mut rows = values.rows.iter().map(|row| sequences_of(row.iter()));
             let first = rows.next()?.filter(|sequences| !sequences.is_empty())?;
-            rows.all(|row| row.as_ref() == Some(&first)).then_some(input)
+            rows.all(|row| row.as_ref() == Some(&first)).then_some((input, first))
         }
         _ => None,
+    }
+}
+
+fn has_one_row(node: &Node) -> bool {
+    match &*node.kind {
+        NodeKind::Project(project) => has_one_row(&project.input),
+        NodeKind::Values(values) => values.rows.len() < 2,
+        _ => false,
     }
 }
 

@@ -69,14 +69,16 @@ fn children_of_a_new_row_need_no_request() {
 }
 
 #[test]
-fn the_jobs_of_other_workers_cost_no_round_trip() {
+fn further_jobs_of_other_workers_cost_no_round_trip() {
     let schema = "DROP TABLE IF EXISTS job; CREATE TABLE job (id bigint PRIMARY KEY);
         INSERT INTO job SELECT generate_series(1, 100)";
     through_each_node(schema, |mut client| async move {
         let (mut other, take) = (client.clone(), "SELECT id FROM job ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED");
-        let alone = round_trips(&mut client, "BEGIN", take).await;
-        run(&mut other, "BEGIN; SELECT id FROM job WHERE id > 80 AND id <> 90 FOR UPDATE").await;
-        assert!(round_trips(&mut client, "BEGIN", take).await <= alone);
+        run(&mut other, "BEGIN; SELECT id FROM job WHERE id = 100 FOR UPDATE").await;
+        let behind_one_job = round_trips(&mut client, "BEGIN", take).await;
+        assert!(behind_one_job <= 3, "a snapshot, a scan and the locks: {behind_one_job}");
+        run(&mut other, "SELECT id FROM job WHERE id > 80 AND id <> 90 FOR UPDATE").await;
+        assert!(round_trips(&mut client, "BEGIN", take).await <= behind_one_job);
         // The row 79 is read ahead. It is not locked, and its division by zero is not raised.
         let divide =
             "BEGIN; SELECT id FROM job WHERE 1 / (id - 79) <> 5 ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED";

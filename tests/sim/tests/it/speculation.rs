@@ -353,3 +353,16 @@ fn a_volatile_function_with_an_effect_does_not_speculate() {
         }
     });
 }
+
+#[test]
+fn a_function_in_a_domain_check_has_its_effect_once() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        run(&mut other, "CREATE DOMAIN locking AS bigint CHECK (pg_try_advisory_lock(VALUE))").await;
+        fixture.sleep(CATCH_UP).await;
+        run(&mut other, ADD_TEN).await;
+        assert_eq!(run(&mut client, "UPDATE parent SET v = v::locking WHERE id < 2 RETURNING v").await, [10]);
+        let locked_keys = "SELECT k FROM generate_series(0::bigint, 10) k WHERE pg_advisory_unlock(k)";
+        assert_eq!(run(&mut client, locked_keys).await, [10]);
+    });
+}

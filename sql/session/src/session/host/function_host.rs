@@ -66,6 +66,13 @@ impl SessionHost<'_> {
         })
     }
 
+    /// Ends a speculative run. A statement's list of functions lacks some calls, such as those of a domain's CHECK.
+    pub(super) fn forbid_speculation(&self) -> pg::Result<()> {
+        let Ok(mut session) = self.session.try_borrow_mut() else { return Ok(()) };
+        let txn = session.transaction.as_open_mut().and_then(|open| open.txn.as_ref());
+        txn.map_or(Ok(()), kv::Txn::forbid_speculation).map_err(|error| outside(SqlError::from(error)))
+    }
+
     fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
         note_observation();
         let catalog = self.function_catalog();
@@ -181,6 +188,7 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
+        self.forbid_speculation()?;
         self.session.borrow_mut().transaction.note_lasting_effect();
         let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
@@ -215,10 +223,14 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn rows(&self, name: &str, arguments: &[Value]) -> pg::Result<pg::Rows> {
+        self.forbid_speculation()?;
         self.call_record_function(name, arguments).map_err(outside)
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
+        if name != "current_setting" {
+            self.forbid_speculation()?;
+        }
         if name == pg::CURRENT_OF {
             return self.current_of(arguments).map_err(outside);
         }

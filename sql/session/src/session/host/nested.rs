@@ -93,6 +93,7 @@ impl SessionHost<'_> {
 
     /// Runs `work`, which locks, starts or continues `query`, on behalf of a function.
     fn query_request<T>(&self, query: &CachedQuery, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        self.forbid_speculation()?;
         let observe = || (!only_reads(query)).then(note_observation);
         observe();
         let result = self.with_session_read(work);

@@ -257,12 +257,8 @@ impl Session {
         if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
-        let speculation = match (!is_retry).then(|| self.admit_speculation(portal, &bound, single)).flatten() {
-            Some(hash) => Box::pin(self.speculate(hash, portal, bound.clone(), single)).await.transpose(),
-            None => None,
-        };
-        let mut started = match speculation {
-            Some(result) => result,
+        let mut started = match (!is_retry).then(|| self.admit_speculation(portal, &bound, single)).flatten() {
+            Some(hash) => Box::pin(self.speculate(hash, portal, bound, single)).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
         };
         if matches!(plan.kind, PlanKind::Query(_)) {

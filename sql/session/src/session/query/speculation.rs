@@ -30,18 +30,18 @@ impl Session {
         }
     }
 
-    /// Runs a statement to its end. Returns `None` if it has to run again without speculation.
+    /// Runs a statement to its end. If the speculation fails, starts it again in the ordinary way.
     pub(super) async fn speculate(
         &mut self,
         hash: u64,
         portal: &mut Portal,
         bound: BoundPlan,
         single: bool,
-    ) -> SqlResult<Option<RunningStatement>> {
+    ) -> SqlResult<RunningStatement> {
         let is_whole_txn = single && self.open_transaction(false)?.txn.is_none();
         self.transaction().begin_without_snapshot()?;
         let txn = self.transaction().locking_txn().await?;
-        let Some(speculation) = txn.speculate(hash) else { return Ok(None) };
+        let Some(speculation) = txn.speculate(hash) else { return self.start_plan(portal, bound, single, false).await };
         let (checkpoint, deferred) = (self.checkpoint(), self.open_transaction(false)?.deferred.lock().place());
         let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
         let (counters, depth) = (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
@@ -51,7 +51,7 @@ impl Session {
         let deadline = self.deadline.replace(self.deadline.map_or(run_deadline, |at| at.min(run_deadline)));
         let result: SqlResult<_> = async {
             // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
-            let mut running = self.start_plan(portal, bound, single, true).await?;
+            let mut running = self.start_plan(portal, bound.clone(), single, true).await?;
             while self.fetch_key_rows(&mut running).await? {}
             if is_whole_txn {
                 self.check_deferred("COMMIT", true).await?;
@@ -66,7 +66,7 @@ impl Session {
             if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
                 draws.keep();
                 counters.end_subtransactions(depth, true);
-                return Ok(Some(running));
+                return Ok(running);
             }
         }
         speculation.undo().await?;
@@ -79,6 +79,7 @@ impl Session {
         // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
         open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
         ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
-        self.backend.cancel.check().map(|()| None)
+        self.backend.cancel.check()?;
+        self.start_plan(portal, bound, single, false).await
     }
 }
