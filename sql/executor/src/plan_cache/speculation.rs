@@ -2,6 +2,10 @@
 //! leave no trace.
 
 use catalog::{CatalogSnapshot, table_locks::Mode};
+use pg::{
+    Statement, oids,
+    tree::{self, Volatility},
+};
 use planner::plan::{Access, ModifyTable, NodeKind};
 use table::write::speculation;
 
@@ -11,7 +15,7 @@ use super::{CachedPlan, CachedQuery};
 const MAX_ROWS: f64 = 256.0;
 /// A plain read does not speculate if its estimated time is above this, in microseconds.
 const MAX_READ_COST: f64 = 1000.0;
-/// The VOLATILE functions whose calls leave no trace in a run that is undone.
+/// The built-in VOLATILE functions whose calls leave no trace in a run that is undone.
 const UNDOABLE_FUNCTIONS: [&str; 7] =
     ["clock_timestamp", "currval", "gen_random_uuid", "lastval", "nextval", "random", "timeofday"];
 
@@ -27,13 +31,13 @@ impl CachedPlan {
         client: &kv::Client,
     ) -> Option<u64> {
         let tables = || query.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
-        let uses_session = |name| pg::overrides::is_sessions(name) && name != "current_setting";
+
         let estimate = &self.plan.root.estimate;
         let is_long_read = !takes_locks && (estimate.rows > MAX_ROWS || estimate.total > MAX_READ_COST);
         if is_long_read
             || !speculation::saves_round_trips(client, takes_locks, tables())
-            || query.statement().functions().any(uses_session)
-            || !query.statement().volatile_functions().all(|name| UNDOABLE_FUNCTIONS.contains(&name))
+            || tables().any(|table| table.family.callable.has_session_expression())
+            || !has_undoable_calls(query.statement())
         {
             return None;
         }
@@ -56,6 +60,23 @@ impl CachedPlan {
         let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
         speculation::admit(client, tables().next().filter(|_| needs_rounds)?, shape)
     }
+}
+
+/// Returns whether the statement's functions only compute values. If a user's function calls into the session all the
+/// same, that ends the run ([`kv::Txn::forbid_speculation`]).
+fn has_undoable_calls(statement: &Statement) -> bool {
+    if statement.calls_users() {
+        statement.recall_functions();
+    }
+    statement.query().funcs.iter().all(|oid| {
+        let Some(tree::Function { name, volatility, asks, .. }) = tree::function(*oid) else { return false };
+        match (oids::object_of(*oid), volatility) {
+            (Some(_), Volatility::Volatile) => !asks,
+            (Some(_), _) => true,
+            (None, Volatility::Volatile) => UNDOABLE_FUNCTIONS.contains(&name),
+            (None, _) => name == "current_setting" || !pg::overrides::is_sessions(name),
+        }
+    })
 }
 
 /// Returns whether a write is short, and neither it nor its foreign keys' actions run a user's code.

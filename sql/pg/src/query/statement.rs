@@ -182,13 +182,8 @@ impl Statement {
 
     /// Returns whether the statement calls a VOLATILE function.
     pub fn is_volatile(&self) -> bool {
-        self.volatile_functions().next().is_some()
-    }
-
-    /// Returns the names of the built-in VOLATILE functions that the statement calls.
-    pub fn volatile_functions(&self) -> impl Iterator<Item = &'static str> {
-        let rows = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
-        rows.filter(|row| row.volatile == b'v').map(|row| row.name)
+        let volatile = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).is_some_and(|row| row.volatile == b'v');
+        self.query.funcs.iter().any(volatile)
     }
 
     /// Returns whether the statement calls user-defined functions other than the C functions of extensions.

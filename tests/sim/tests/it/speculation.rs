@@ -366,3 +366,20 @@ fn a_function_in_a_domain_check_has_its_effect_once() {
         assert_eq!(run(&mut client, locked_keys).await, [10]);
     });
 }
+
+#[test]
+fn a_users_function_speculates_until_it_runs_a_query() {
+    simulate(Bug::None, |fixture| async move {
+        let (mut client, mut other) = set_up(&fixture, LEADER).await;
+        let functions = "CREATE FUNCTION next(v bigint) RETURNS bigint IMMUTABLE RETURN v + 1;
+            CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE plpgsql AS
+            $$ BEGIN RETURN (SELECT sum(v) FROM parent); EXCEPTION WHEN OTHERS THEN RETURN -1; END $$";
+        run(&mut other, functions).await;
+        fixture.sleep(CATCH_UP).await;
+        let computes = "UPDATE parent SET v = next(v) WHERE id < 2 RETURNING v";
+        assert_eq!(speculate(&mut client, computes).await, (Ok(vec![1]), Accepted));
+        run(&mut other, ADD_TEN).await;
+        let reads = "UPDATE parent SET v = total() WHERE id > 3 RETURNING v";
+        assert_eq!(speculate(&mut client, reads).await, (Ok(vec![11]), NotRequested));
+    });
+}

@@ -49,13 +49,14 @@ impl SessionHost<'_> {
     /// Runs `work`, which may change the session, on behalf of a function. Details that the user may not see are
     /// removed from the error, because the function can catch and read it.
     pub(crate) fn with_session<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        self.forbid_speculation()?;
         note_observation();
         let result = self.with_session_read(work);
         note_observation();
         result
     }
 
-    /// Like [`Self::with_session`], for work that only reads tables, so that it can share its snapshot with other reads.
+    /// Like [`Self::with_session`], for work that only reads tables or settings, so that it can share its snapshot with other reads.
     pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
         self.call_state.catalog.take();
@@ -228,10 +229,8 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
-        if name != "current_setting" {
-            self.forbid_speculation()?;
-        }
         if name == pg::CURRENT_OF {
+            self.forbid_speculation()?;
             return self.current_of(arguments).map_err(outside);
         }
         let datum = |(value, oid): (&Value, &u32)| match value {
@@ -240,9 +239,11 @@ impl pg::Host for SessionHost<'_> {
         };
         let arguments: Vec<Datum> =
             arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
+        let call = |session: &mut Session| self.guard.block_on(session.call_function(name, &arguments))?;
         let value = match functions::call(name, &self.introspection_catalog(), &arguments) {
             Some(value) => value.map_err(outside)?,
-            None => self.with_session(|session| self.guard.block_on(session.call_function(name, &arguments))?)?,
+            None if name == "current_setting" => self.with_session_read(call)?,
+            None => self.with_session(call)?,
         };
         match PgType::from_oid(gives) {
             Some(PgType::Void) if value.is_null() => Ok(Value::Null),

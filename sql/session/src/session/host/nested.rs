@@ -103,6 +103,7 @@ impl SessionHost<'_> {
 
     /// Takes a cursor's next row if that is stored. No query runs for it, so it changes nothing else in the session.
     fn next_stored_row(&self, name: &str, row: &mut Vec<Value>) -> pg::Result<bool> {
+        self.forbid_speculation()?;
         self.session.borrow_mut().note_portal_use(name);
         self.session.borrow_mut().portals.next_stored_row(name, row).map_err(outside)
     }

@@ -23,7 +23,7 @@ impl Session {
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {
             (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
-            (_, [query]) if (query.writes || !portal.is_paged) && self.transaction.is_repeatable(portal) => {
+            (_, [query]) if (query.writes || !portal.is_paged) && !self.transaction.routines.is_seeded => {
                 bound.plan.as_ref()?.admit_speculation(query, portal.plan.writes, single, &catalog, client)
             }
             _ => None,
