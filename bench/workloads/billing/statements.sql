@@ -125,4 +125,4 @@ SELECT i.total FROM account a JOIN invoice i ON i.account_id = a.id WHERE a.numb
 UPDATE account SET balance = balance + 10 WHERE id = :run;
 COMMIT;
 -- name: WITH that draws from two sequences
-WITH first AS (INSERT INTO payment (account_id, amount) VALUES (:run, 1) RETURNING account_id) INSERT INTO refund (account_id) SELECT account_id FROM first, generate_series(1, 5);
+WITH first AS (INSERT INTO payment (account_id, amount) VALUES (:run, 1) RETURNING account_id) INSERT INTO refund (account_id) SELECT (SELECT account_id FROM first) FROM generate_series(1, 5);

@@ -41,7 +41,8 @@ pub trait WriteBackend {
     /// Allocates the hidden row id that serves as the key of a new row in a table without a primary key.
     fn next_row_id(&self) -> SqlResult<i64>;
     /// Announces that each `nextval` from now on is the first of `count` calls for its sequence; 0 if that is unknown.
-    fn expect_nextval_calls(&self, count: usize);
+    /// Returns the previous count.
+    fn expect_nextval_calls(&self, count: usize) -> usize;
     /// Runs a foreign key action, such as ON DELETE CASCADE. The AFTER triggers that it causes are added to `queue`,
     /// and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;

@@ -53,7 +53,13 @@ impl Execution<'_> {
                 if let Some(record) = state.rows.read(position)? {
                     return execution.deserialize(columns, record).map(|()| true);
                 }
-                if !state.input.next(&plan.root, execution)? {
+                // The reader may be drawing sequence values for a batch of its own rows.
+                let expected_calls = plan.writes.then(|| execution.backend.expect_nextval_calls(0));
+                let has_row = state.input.next(&plan.root, execution);
+                if let Some(count) = expected_calls {
+                    execution.backend.expect_nextval_calls(count);
+                }
+                if !has_row? {
                     return Ok(false);
                 }
                 state.record.clear();

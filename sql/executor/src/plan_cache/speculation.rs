@@ -58,7 +58,7 @@ impl CachedPlan {
             }
         }
         let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
-        speculation::admit(client, tables().next().filter(|_| needs_rounds)?, shape)
+        speculation::admit(client, tables().next().filter(|_| needs_rounds)?, (shape, &query.statement().query().funcs))
     }
 }
 

@@ -347,8 +347,9 @@ impl Sequences {
     }
 
     /// Announces that each `nextval` from now on is the first of `count` calls for its sequence; 0 if that is unknown.
-    pub fn expect_calls(&self, count: u64) {
-        self.expected_calls.store(count, Ordering::Relaxed);
+    /// Returns the previous count.
+    pub fn expect_calls(&self, count: u64) -> u64 {
+        self.expected_calls.swap(count, Ordering::Relaxed)
     }
 
     /// Runs `nextval` for a statement that has already called it `calls` times. Values may be drawn in batches, so call

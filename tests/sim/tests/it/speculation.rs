@@ -371,10 +371,10 @@ fn a_function_in_a_domain_check_has_its_effect_once() {
 fn a_users_function_speculates_until_it_runs_a_query() {
     simulate(Bug::None, |fixture| async move {
         let (mut client, mut other) = set_up(&fixture, LEADER).await;
-        let functions = "CREATE FUNCTION next(v bigint) RETURNS bigint IMMUTABLE RETURN v + 1;
-            CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE plpgsql AS
+        run(&mut other, "CREATE FUNCTION next(v bigint) RETURNS bigint IMMUTABLE RETURN v + 1").await;
+        let total = "CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE plpgsql AS
             $$ BEGIN RETURN (SELECT sum(v) FROM parent); EXCEPTION WHEN OTHERS THEN RETURN -1; END $$";
-        run(&mut other, functions).await;
+        other.connection().unwrap().query(total).await.unwrap();
         fixture.sleep(CATCH_UP).await;
         let computes = "UPDATE parent SET v = next(v) WHERE id < 2 RETURNING v";
         assert_eq!(speculate(&mut client, computes).await, (Ok(vec![1]), Accepted));

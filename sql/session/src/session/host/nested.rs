@@ -331,6 +331,7 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn close_cursor(&self, name: &str) -> pg::Result<()> {
+        self.forbid_speculation()?;
         self.session.borrow_mut().note_portal_use(name);
         self.session.borrow_mut().portals.close_cursor(name).map_err(outside)
     }

@@ -97,8 +97,8 @@ impl WriteBackend for SessionHost<'_> {
         ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)
     }
 
-    fn expect_nextval_calls(&self, count: usize) {
-        self.session.borrow().backend.sequences.expect_calls(count as u64);
+    fn expect_nextval_calls(&self, count: usize) -> usize {
+        self.session.borrow().backend.sequences.expect_calls(count as u64) as usize
     }
 
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {

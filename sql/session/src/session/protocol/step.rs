@@ -2,14 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::{
-    array::{Array, ArrayRef, AsArray},
-    record_batch::RecordBatch,
-};
 use bytes::{BufMut, BytesMut};
 use catalog::{
     error::SqlResult,
-    types::{ColumnType, Datum, Format, FormatSettings, PgType, arrow::datum_at, binary, text},
+    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text},
 };
 use copy_format::CopyMessages;
 
@@ -64,7 +60,6 @@ pub struct RowShape {
 enum RowData {
     /// The column values of all rows, in row-major order.
     Datums(Vec<Datum>),
-    Arrow(RecordBatch),
     Stored(StoredRows),
 }
 
@@ -81,10 +76,6 @@ impl RowBatch {
     pub fn from_datums(shape: Arc<RowShape>, rows: usize, datums: Vec<Datum>) -> Self {
         debug_assert_eq!(datums.len(), rows * shape.types.len());
         RowBatch { shape, row_count: rows, data: RowData::Datums(datums) }
-    }
-    /// Wraps an Arrow batch.
-    pub fn from_arrow(shape: Arc<RowShape>, batch: RecordBatch) -> Self {
-        RowBatch { shape, row_count: batch.num_rows(), data: RowData::Arrow(batch) }
     }
     pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
         RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
@@ -108,11 +99,6 @@ impl RowBatch {
         self.row_count = at;
         let data = match &mut self.data {
             RowData::Datums(datums) => RowData::Datums(datums.split_off(at * self.shape.types.len())),
-            RowData::Arrow(batch) => {
-                let tail = batch.slice(at, rest);
-                *batch = batch.slice(0, at);
-                RowData::Arrow(tail)
-            }
             RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data }
@@ -122,7 +108,6 @@ impl RowBatch {
         let width = self.shape.types.len();
         let data = match &self.data {
             RowData::Datums(datums) => RowData::Datums(datums[at * width..(at + count) * width].to_vec()),
-            RowData::Arrow(batch) => RowData::Arrow(batch.slice(at, count)),
             RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: count, data }
@@ -131,10 +116,6 @@ impl RowBatch {
     pub fn bytes(&self) -> usize {
         match &self.data {
             RowData::Datums(datums) => size_of_val(&**datums) + datums.iter().map(Datum::heap_bytes).sum::<usize>(),
-            RowData::Arrow(batch) => {
-                let bytes = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or_default();
-                batch.columns().iter().map(bytes).sum()
-            }
             RowData::Stored(rows) => rows.bytes(),
         }
     }
@@ -142,7 +123,6 @@ impl RowBatch {
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
-            RowData::Arrow(batch) => datum_at(batch.column(column), row),
             RowData::Stored(rows) => rows.datum(row, column),
         }
     }
@@ -164,10 +144,6 @@ impl RowBatch {
                 RowData::Datums(datums) => {
                     self.encode(&datums[row * width + column], column, format, &mut scratch, out);
                 }
-                RowData::Arrow(batch) => match batch.column(column).as_string_opt::<i32>() {
-                    Some(texts) if texts.is_valid(row) && self.put_text(texts.value(row).as_bytes(), column, out) => {}
-                    _ => self.encode(&datum_at(batch.column(column), row)?, column, format, &mut scratch, out),
-                },
                 RowData::Stored(rows) => match &stored[column] {
                     Value::Text(text) if self.put_text(text, column, out) => {}
                     Value::Text(_) => self.encode(&rows.datum(row, column)?, column, format, &mut scratch, out),
