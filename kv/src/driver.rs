@@ -62,6 +62,8 @@ pub trait Rpc: Send + Sync + 'static {
     fn follower_progress(&self, _target: &Target) -> Option<FollowerProgress> {
         None
     }
+    /// Wakes a hibernating region that this node leads; see `Service::wake`.
+    fn wake(&self, _target: &Target) {}
     /// Reads keys from the row cache of this node's store; see `Service::get_cached`.
     fn get_cached(&self, _read: CachedRead, _keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         None

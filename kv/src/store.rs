@@ -24,7 +24,7 @@ pub trait RegionStore: Send + Sync + 'static {
     fn leased(&self, target: &Target) -> Option<Arc<Region>>;
     /// Returns since when this store has led the region's keys.
     fn tenure(&self, region: RegionId) -> raftstore::Tenure;
-    /// Postpones the hibernation of a region whose leader lease this store holds, so that the lease is renewed.
+    /// Ends or postpones the hibernation of a region that this store leads, so that the lease is renewed.
     fn keep_awake(&self, _target: &Target) {}
     /// Registers `observer`, which is notified of every later change to the store's data.
     fn observe(&self, observer: Arc<dyn Observer>);

@@ -187,6 +187,9 @@ impl Rpc for KvRpc {
         let progress = self.service.follower_progress(target)?;
         Some(FollowerProgress { reads: self.load.take_follower_reads(target.region), ..progress })
     }
+    fn wake(&self, target: &raftstore::Target) {
+        self.service.wake(target);
+    }
     fn get_cached(&self, read: CachedRead, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let bytes = |values: &Vec<Option<Bytes>>| values.iter().flatten().map(Bytes::len).sum();
         self.read_row_cache(read, keys.first()?, || self.service.get_cached(read, keys), bytes)

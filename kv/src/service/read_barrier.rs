@@ -39,6 +39,13 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(25);
 const LAG_PAUSE: Duration = Duration::from_millis(500);
 
 impl Service {
+    /// Starts to renew the lease of a hibernating region that this store leads, ahead of a read.
+    pub fn wake(&self, target: &Target) {
+        if self.inner.store.applied(target).is_some_and(|(view, _)| view.asleep) {
+            self.inner.store.keep_awake(target);
+        }
+    }
+
     /// Describes this store's replica for a read barrier. Call it after the snapshot's timestamp was issued. Returns
     /// `None` unless the replica is readable, and is its region's leader or keeps up with it.
     pub fn follower_progress(&self, target: &Target) -> Option<FollowerProgress> {

@@ -142,9 +142,10 @@ impl StoreHandle {
         self.shared.replicas.with(target.region, inspect)?
     }
 
-    /// Postpones the hibernation of a region whose leader lease this store holds, so that the lease is renewed.
+    /// Ends or postpones the hibernation of a region that this store leads, so that the lease is renewed.
     pub fn keep_awake(&self, target: &Target) {
-        if self.leased(target).is_some() {
+        let leads = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target).is_ok();
+        if self.shared.replicas.with(target.region, leads) == Some(true) {
             // A ReadIndex restarts the leader's idle count. Its answer is not needed.
             drop(self.shared.submit_request(|ticket| Event::Read(ticket, *target)));
         }

@@ -101,6 +101,9 @@ impl Txn {
     pub fn expect_reads(&mut self, ranges: &Arc<[KeyRange]>) {
         if ranges.len() > 1 {
             self.barrier.get_or_insert_default().ranges = Some(Arc::clone(ranges));
+            if self.inner.read_source == ReadSource::Leader {
+                self.client().wake_own_regions(ranges);
+            }
         }
     }
 
@@ -200,6 +203,24 @@ impl ReadBarrier {
 }
 
 impl Client {
+    /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its first
+    /// read a round trip. Of a larger range, it is not known which regions will be read.
+    fn wake_own_regions(&self, ranges: &[KeyRange]) {
+        let (regions, store) = (self.inner.regions.read(), self.inner.rpc.local_store());
+        let sole_target = |range: &KeyRange| {
+            let mut routes = regions.routes_in(range);
+            let route = routes.next().filter(|route| Some(route.store) == store && routes.next().is_none())?;
+            Some(Target { region: route.region.id, epoch: route.region.epoch, term: None })
+        };
+        let mut targets = Vec::from_iter(ranges.iter().take(MAX_RANGE_REGIONS).filter_map(sole_target));
+        drop(regions);
+        targets.sort_unstable_by_key(|target| target.region);
+        targets.dedup_by_key(|target| target.region);
+        if targets.len() > 1 {
+            raftstore::together(|| targets.iter().for_each(|target| self.inner.rpc.wake(target)));
+        }
+    }
+
     /// Returns the cached regions of `ranges` that this node follows; none unless at least two ranges have one.
     fn barrier_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
         let (regions, mut routes, mut remote_ranges) = (self.inner.regions.read(), Vec::new(), 0);

@@ -41,7 +41,9 @@ impl CachedPlan {
         {
             return None;
         }
-        let mut needs_rounds = !self.scanned.is_empty() || !self.plan.ctes.is_empty();
+        // A statement with a user's function takes its snapshot first.
+        let mut needs_rounds =
+            !self.scanned.is_empty() || !self.plan.ctes.is_empty() || query.statement().calls_users();
         for node in self.plan.nodes() {
             match &*node.kind {
                 NodeKind::SystemScan(_) | NodeKind::Columnar(_) => return None,

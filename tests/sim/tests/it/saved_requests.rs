@@ -4,7 +4,7 @@
 
 use sim::{cluster::Bug, runtime::Owner, sql::SqlClient};
 
-use crate::fixture::{CATCH_UP, NODES, run, simulate, sqlstate};
+use crate::fixture::{CATCH_UP, DELAY, NODES, fixed_delay, run, simulate, sqlstate};
 
 /// The runs of a measured statement. The fastest counts, because the others may fill caches or wake regions.
 const RUNS: usize = 4;
@@ -106,5 +106,29 @@ fn two_sequences_take_one_round_trip() {
         assert_eq!(run(&mut client, "SELECT b FROM pair ORDER BY a").await, [1001, 1002, 1003, 0]);
         let one = round_trips(&mut client, "BEGIN", "INSERT INTO pair (b) VALUES (0)").await;
         assert!(round_trips(&mut client, "BEGIN", "INSERT INTO pair DEFAULT VALUES").await <= one);
+    });
+}
+
+#[test]
+fn a_join_wakes_its_hibernating_regions_together() {
+    simulate(Bug::None, |fixture| async move {
+        let mut client = fixture.client(0);
+        for table in ["a", "b", "c"] {
+            let schema =
+                format!("CREATE TABLE {table} (id bigint PRIMARY KEY, next bigint); INSERT INTO {table} VALUES (1, 1)");
+            run(&mut client, &schema).await;
+            let borders = fixture.borders(table);
+            fixture.split_at(&borders[..1]).await;
+            fixture.transfer_leader(&borders[0], 0).await;
+        }
+        fixture.place_system_leaders(0, 0).await;
+        let join = "SELECT next FROM c WHERE id = (SELECT next FROM b WHERE id = (SELECT next FROM a WHERE id = 1))";
+        run(&mut client, join).await;
+        fixture.cluster.network().set_quality(fixed_delay(DELAY));
+        fixture.sleep(20 * CATCH_UP).await;
+        let began = fixture.world.now();
+        assert_eq!(run(&mut client, join).await, [1]);
+        let round_trips = (fixture.world.now() - began).as_micros() / (2 * DELAY).as_micros();
+        assert!((1..3).contains(&round_trips), "{round_trips} round trips for three regions");
     });
 }
