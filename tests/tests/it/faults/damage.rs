@@ -108,6 +108,11 @@ async fn a_bad_block_is_read_from_another_replica() {
     assert!(cluster.terminate(2).success());
     cluster.start(2);
     cluster.wait_ready().await;
+    wait::until("the restarted node runs", LIMIT, || async {
+        scrape(&cluster.nodes()[2]).await?;
+        Ok(())
+    })
+    .await;
     assert!(cluster.terminate(2).success());
     let path = largest_file(&cluster.nodes()[2].data_dir().join("state"), "sst");
     let mut bytes = fs::read(&path).expect("the file");
