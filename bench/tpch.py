@@ -1,16 +1,20 @@
 """The 22 queries of TPC-H on one FlareDB node and one PostgreSQL, in alternating rounds. This is not an official TPC result.
 
-    ./dev bench tpch [--scale 0.1] [--rounds 3] [--baseline BINARY] [--python PYTHON]
+    ./dev bench tpch [--scale 0.1] [--rounds 3] [--baseline BINARY] [--python PYTHON] [--load-only]
 
-DuckDB's extension `tpch` supplies the data and the queries; pip installs it into a temporary folder unless --python has it.
+DuckDB's extension `tpch` supplies the data and the queries; pip installs it into the cache folder unless --python has it.
 Prints median seconds. Fails when an answer differs from PostgreSQL's, or a query fails or exceeds --timeout.
 From scale 1 on it also fails when FlareDB takes more than 0.7 of PostgreSQL's time.
+
+--load-only runs no queries. It times COPY into tables that have their foreign keys, on three nodes and on PostgreSQL with two synchronous standbys.
+It fails when the speed is below 0.7 of PostgreSQL's, the row counts differ, or regions do not keep their size.
 """
 
 import argparse
 import contextlib
 import json
 import math
+import os
 import pathlib
 import statistics
 import subprocess
@@ -21,11 +25,16 @@ import venv
 
 import psycopg
 
-from tests.harness import pgbench
+from bench.writes import wait_until_idle
+from tests.harness import pgbench, region_sizes
+from tests.harness.checks import Checks
 from tests.harness.servers import FlareDB, Postgres
 
 PACKAGES = ["duckdb==1.5.5", "duckdb-extension-tpch==1.5.5"]
+USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
+GENERATOR = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb").resolve() / PACKAGES[0].replace("==", "-")
 LIMIT_RATIO = 0.7
+LOAD_SPEED_LIMIT, IDLE_DEADLINE_SECONDS = 0.7, 900
 KEYS = {
     "region": "r_regionkey",
     "nation": "n_nationkey",
@@ -35,6 +44,14 @@ KEYS = {
     "partsupp": "ps_partkey, ps_suppkey",
     "orders": "o_orderkey",
     "lineitem": "l_orderkey, l_linenumber",
+}
+FOREIGN_KEYS = {
+    "nation": {"n_regionkey": "region"},
+    "supplier": {"s_nationkey": "nation"},
+    "customer": {"c_nationkey": "nation"},
+    "partsupp": {"ps_partkey": "part", "ps_suppkey": "supplier"},
+    "orders": {"o_custkey": "customer"},
+    "lineitem": {"l_orderkey": "orders", "l_partkey, l_suppkey": "partsupp"},
 }
 # Without this index PostgreSQL needs hours for queries 17 and 20.
 INDEX = "CREATE INDEX ON lineitem (l_partkey, l_suppkey)"
@@ -49,14 +66,58 @@ print(json.dumps([tables, duckdb.execute('FROM tpch_queries()').fetchall()]))
 """
 
 
+def install_generator():
+    """Returns a Python that has PACKAGES."""
+    if not (GENERATOR / "bin/pip").exists():
+        venv.create(GENERATOR, with_pip=True)
+    subprocess.run([GENERATOR / "bin/pip", "install", "--quiet", *PACKAGES], check=True)
+    return GENERATOR / "bin/python"
+
+
+def copy_file(session, folder, name):
+    with open(folder / f"{name}.txt", "rb") as file, session.cursor().copy(f"COPY {name} FROM STDIN") as copy:
+        while data := file.read(1 << 16):
+            copy.write(data)
+
+
+def load_with_foreign_keys(system, folder, tables):
+    """Returns the seconds until the last answer, those until the servers are idle, and the row counts."""
+    with pgbench.connect(system) as session:
+        for name, key in KEYS.items():
+            references = "".join(f", FOREIGN KEY ({columns}) REFERENCES {parent}" for columns, parent in FOREIGN_KEYS.get(name, {}).items())
+            session.execute(f"{tables[name].removesuffix(');')}, PRIMARY KEY ({key}){references})")
+        print(f"{system.name}, seconds:", end=" ")
+        marks = [time.monotonic()]
+        for name in KEYS:
+            copy_file(session, folder, name)
+            marks.append(time.monotonic())
+            print(f"{name} {marks[-1] - marks[-2]:.1f}", end=", ", flush=True)
+        answer, idle = marks[-1] - marks[0], wait_until_idle(system, IDLE_DEADLINE_SECONDS) - marks[0]
+        print(f"in all {answer:.1f}, until idle {idle:.1f}", flush=True)
+        return answer, idle, [session.execute(f"SELECT count(*) FROM {name}").fetchone() for name in KEYS]
+
+
+def compare_loads(folder, tables, options):
+    checks, flags = Checks(), ["--split-size", str(options.split_size)]
+    with FlareDB(folder / "flaredb", flags, pinned=False) as cluster, region_sizes.monitor(cluster, checks, "lineitem", options):
+        answer, idle, counts = load_with_foreign_keys(cluster, folder, tables)
+    with Postgres(folder / "postgres") as postgres:
+        their_answer, their_idle, their_counts = load_with_foreign_keys(postgres, folder, tables)
+    if options.baseline:
+        with FlareDB(folder / "baseline", flags, pinned=False, name="baseline", binary=options.baseline) as baseline:
+            load_with_foreign_keys(baseline, folder, tables)
+    checks.holds("the row counts equal PostgreSQL's", counts == their_counts)
+    speed = their_answer / answer
+    checks.holds(f"the speed is at least {LOAD_SPEED_LIMIT}", speed >= LOAD_SPEED_LIMIT, f"{speed:.2f}; until idle {their_idle / idle:.2f}")
+    checks.end()
+
+
 def load(system, folder, tables):
     session, began = pgbench.connect(system), time.monotonic()
     for name, key in KEYS.items():
-        with session.transaction(), open(folder / f"{name}.txt", "rb") as file:
+        with session.transaction():
             session.execute(f"{tables[name].removesuffix(');')}, PRIMARY KEY ({key}))")
-            with session.cursor().copy(f"COPY {name} FROM STDIN") as copy:
-                while data := file.read(1 << 16):
-                    copy.write(data)
+            copy_file(session, folder, name)
     session.execute(INDEX)
     session.execute("VACUUM ANALYZE")
     print(f"{system.name}: loaded, indexed and analysed in {time.monotonic() - began:.1f} s", flush=True)
@@ -89,15 +150,16 @@ def main():
     parser.add_argument("--timeout", type=int, default=60, help="seconds for one query")
     parser.add_argument("--baseline", help="the binary of another build of FlareDB")
     parser.add_argument("--python", help=f"one that has {' and '.join(PACKAGES)}")
+    loads = parser.add_argument_group("the load with foreign keys")
+    loads.add_argument("--load-only", action="store_true", help="measures it instead of the queries")
+    region_sizes.add_arguments(loads)
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-tpch-")))
         folder.chmod(0o755)
-        if not options.python:
-            venv.create(folder / "python", with_pip=True)
-            options.python = folder / "python/bin/python"
-            subprocess.run([options.python, "-m", "pip", "install", "--quiet", *PACKAGES], check=True)
-        tables, queries = json.loads(subprocess.check_output([options.python, "-c", GENERATE, str(options.scale)], cwd=folder))
+        tables, queries = json.loads(subprocess.check_output([options.python or install_generator(), "-c", GENERATE, str(options.scale)], cwd=folder))
+        if options.load_only:
+            return compare_loads(folder, tables, options)
         systems = [Postgres(folder / "postgres", standbys=0), FlareDB(folder / "flaredb", pinned=False, count=1)]
         if options.baseline:
             systems.append(FlareDB(folder / "baseline", pinned=False, count=1, name="baseline", binary=options.baseline))

@@ -8,6 +8,7 @@ fn main() {
     prost_build::Config::new()
         .bytes(["."])
         .boxed(".flaredb.v1.Mutation.row_end")
+        .boxed(".flaredb.v1.PrewriteRequest.sorted")
         .boxed(".flaredb.v1.LockedRow.row_end")
         .boxed(".flaredb.v1.ScanRequest.nearest")
         .boxed(".flaredb.v1.RegionStatus.placement")

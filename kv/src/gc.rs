@@ -191,7 +191,9 @@ pub fn rollbacks(
                 true => page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key()))),
                 false => stay = Some(stay.map_or(start_ts, |earliest| earliest.min(start_ts))),
             }
-        } else if let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())? {
+        } else if raftstore::engine::run::user_key(cursor.key(), cursor.value()).is_none()
+            && let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())?
+        {
             return Err(MvccError::corrupt(cursor.key(), "a rollback record of two forms"));
         }
         is_valid = cursor.next()?;
@@ -346,6 +348,7 @@ mod tests {
             primary: Bytes::from_static(b"a"),
             value: Bytes::new(),
             secondaries: None,
+            is_run_entry: false,
             row_end: None,
             history: Bytes::new(),
             spilled: None,

@@ -140,6 +140,14 @@ impl Job {
         self.update(|status| status.done += done);
     }
 
+    /// Like [`Job::advance`], after a batch that has not waited for its turn, because a client waits for the job.
+    pub fn count_unpaced_batch(&self, done: u64) {
+        self.update(|status| {
+            status.set_state(JobState::Running);
+            (status.batches, status.done) = (status.batches + 1, status.done + done);
+        });
+    }
+
     fn note_failure(&self, error: &str, state: JobState) {
         self.update(|status| {
             status.set_state(state);
@@ -152,6 +160,11 @@ impl Job {
         tracing::info!(job = self.id, %error, "a batch of a background job is repeated");
         self.note_failure(&error.to_string(), JobState::Retrying);
         self.scheduler.clock.sleep(RETRY_PAUSE)
+    }
+
+    /// Records the error of a piece of work that the job leaves undone.
+    pub fn skip_after(&self, error: impl Display) {
+        self.note_failure(&error.to_string(), JobState::Running);
     }
 
     /// Ends the job as succeeded or failed, according to `result`, and returns `result`.

@@ -11,9 +11,12 @@
 //! ```
 //!
 //! A command joins all its queues in one step, so queues agree on the order of any two commands: no cycle, no deadlock.
+//!
+//! A command with many keys joins no queue. It brings a [`KeySet`], and is compared with each other command. So it
+//! holds up the store's small commands only for a moment.
 
 use std::{
-    collections::{BTreeMap, HashMap, hash_map::Entry},
+    collections::{BTreeMap, HashMap, HashSet, hash_map::Entry},
     hash::{BuildHasherDefault, Hasher},
 };
 
@@ -28,8 +31,33 @@ pub struct Latches {
     /// The queue of commands for each key hash. No queue is empty.
     queues: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
     commands: BTreeMap<CommandId, Command>,
-    /// The commands that latch all keys.
-    barriers: Vec<CommandId>,
+    /// The commands that are in no queue, with their keys. `None` stands for all keys.
+    bulk_commands: Vec<(CommandId, Option<KeySet>)>,
+}
+
+/// The keys of a command that has many.
+#[derive(Debug)]
+pub struct KeySet {
+    bounds: [Vec<u8>; 2],
+    hashes: HashSet<u64, BuildHasherDefault<KeyHasher>>,
+}
+
+impl KeySet {
+    /// Hashes `keys`, which need not be sorted.
+    pub fn new<'a>(keys: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+        let bounds = [keys.clone().min(), keys.clone().max()].map(|key| key.unwrap_or_default().to_vec());
+        KeySet { bounds, hashes: keys.map(hash).collect() }
+    }
+
+    fn contains_any(&self, hashes: &[u64]) -> bool {
+        hashes.iter().any(|hash| self.hashes.contains(hash))
+    }
+
+    fn intersects(&self, other: &KeySet) -> bool {
+        self.bounds[0] <= other.bounds[1]
+            && other.bounds[0] <= self.bounds[1]
+            && !self.hashes.is_disjoint(&other.hashes)
+    }
 }
 
 #[derive(Debug)]
@@ -38,8 +66,7 @@ struct Command {
     /// counts as one, and so does each command that has this one in its `dependents`.
     blocker_count: usize,
     hashes: Vec<u64>,
-    /// The later commands that must wait for this one even without a common key. This is the case if either of the two
-    /// commands latches all keys (`acquire_all`).
+    /// The later commands that wait for this one outside the queues, because one of the two is a bulk command.
     dependents: Vec<CommandId>,
 }
 
@@ -63,7 +90,7 @@ impl Latches {
     /// Queues a command for its keys. Returns `true` if it holds all latches and may run. Otherwise a later `release`
     /// returns its id.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
-        let (hashes, mut missing) = (Vec::from_iter(keys.into_iter().map(hash)), self.barriers.len());
+        let (hashes, mut missing) = (Vec::from_iter(keys.into_iter().map(hash)), 0);
         for hash in &hashes {
             let queue = self.queues.entry(*hash).or_default();
             if queue.last() != Some(&id) {
@@ -71,18 +98,29 @@ impl Latches {
                 queue.push(id);
             }
         }
-        for barrier in &self.barriers {
-            self.commands.get_mut(barrier).expect("a barrier is a command").dependents.push(id);
+        for (earlier, _) in
+            self.bulk_commands.iter().filter(|(_, set)| set.as_ref().is_none_or(|set| set.contains_any(&hashes)))
+        {
+            self.commands.get_mut(earlier).expect("a bulk command is a command").dependents.push(id);
+            missing += 1;
         }
         self.add(id, hashes, missing)
     }
 
-    /// Queues a command for the latches of all keys, as needed to change a whole range at once. Returns `true` if it
-    /// may run now.
-    pub fn acquire_all(&mut self, id: CommandId) -> bool {
-        self.commands.values_mut().for_each(|earlier| earlier.dependents.push(id));
-        self.barriers.push(id);
-        self.add(id, Vec::new(), self.commands.len())
+    /// Like [`Latches::acquire`], for many keys. `None` stands for all keys, as needed to change a whole range at once.
+    pub fn acquire_bulk(&mut self, id: CommandId, keys: Option<KeySet>) -> bool {
+        let mut missing = 0;
+        for (earlier_id, earlier) in &mut self.commands {
+            let conflicts = match (&keys, self.bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id)) {
+                (None, _) | (_, Some((_, None))) => true,
+                (Some(keys), Some((_, Some(earlier_keys)))) => keys.intersects(earlier_keys),
+                (Some(keys), None) => keys.contains_any(&earlier.hashes),
+            };
+            earlier.dependents.extend(conflicts.then_some(id));
+            missing += usize::from(conflicts);
+        }
+        self.bulk_commands.push((id, keys));
+        self.add(id, Vec::new(), missing)
     }
 
     /// Returns the lowest id of the commands that run or wait.
@@ -99,7 +137,7 @@ impl Latches {
     /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
         let Some(Command { hashes, dependents: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
-        self.barriers.retain(|barrier| *barrier != id);
+        self.bulk_commands.retain(|(bulk_id, _)| *bulk_id != id);
         for hash in hashes {
             let Entry::Occupied(mut entry) = self.queues.entry(hash) else { continue };
             let queue = entry.get_mut();
@@ -130,7 +168,13 @@ impl Latches {
     }
 }
 
-/// Hashes a key with FNV-1a. Unlike Rust's default hasher, it gives the same result in every run.
+/// Hashes a key, eight bytes at a time. Unlike Rust's default hasher, it gives the same result in every run.
 pub(crate) fn hash(key: &[u8]) -> u64 {
-    key.iter().fold(0xcbf2_9ce4_8422_2325, |h, &byte| (h ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    let mix = |hash: u64, word: u64| {
+        let product = u128::from(hash ^ word) * 0x9e37_79b9_7f4a_7c15;
+        (product >> 64) as u64 ^ product as u64
+    };
+    let (words, rest) = key.as_chunks();
+    let hash = words.iter().map(|word| u64::from_le_bytes(*word)).fold(0xcbf2_9ce4_8422_2325, mix);
+    mix(hash, rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)))
 }

@@ -32,6 +32,8 @@
 //!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
 //!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit
 //!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
+//! - **Run locks**: the locks of a large transaction are packed, thousands in one record, and each replica unpacks them
+//!   into versions ([`txn`], `runs.rs`). Sorted writes skip the buffer and the row locks too (`sorted_writes.rs`).
 //! - **Serializable transactions** record their reads ([`client`], `read_set.rs`). At COMMIT they take a timestamp from
 //!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes
 //!   commit at exactly that timestamp. So each transaction appears to happen at one instant between its start and its
@@ -98,7 +100,7 @@ pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace,
     LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, ReadBarrier, RegionRoute, ReinsertedKey,
-    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, Speculation,
+    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
     SubstituteSnapshot, Txn,
 };
 pub use driver::{
@@ -121,3 +123,4 @@ pub use service::{
 pub use sorted_run::{SortedRun, SortedRunBuilder};
 pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;
+pub use txn::sorted_writes::SortedWrite;

@@ -1,6 +1,11 @@
 //! Deliberate bugs, which show that the simulator can find them. Without the feature `planted-bugs` none can be
 //! planted, and every check for one is constant `false`.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftstore::engine::{Cf, Engine, EngineError, Snapshot, WriteBatch, WriteOp, memory::MemoryEngine, run};
+
 /// A deliberate bug. Each breaks one rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
@@ -114,6 +119,18 @@ pub enum Planted {
     FeedIgnoresSplit,
     /// Injected store bug: a store draws from its reserve of a sequence although another leader has written the key.
     KeepStaleReserve,
+    /// Injected store bug: the row cache, the column blocks and the graphs do not learn of new runs.
+    CachesSkipRuns,
+    /// Injected store bug: the change feed sees only single locks.
+    FeedSkipsRuns,
+    /// Injected store bug: a follower read sees only single locks.
+    FollowerSkipsRuns,
+    /// Injected store bug: the search for old locks, which precedes garbage collection, sees only single locks.
+    GcSkipsRuns,
+    /// Injected store bug: the validation of reads sees only single locks.
+    ValidationSkipsRuns,
+    /// Injected store bug: sorted writes see only runs, so a late request replaces the newer writes of its keys.
+    LateRunReplacesWrite,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.
@@ -141,4 +158,30 @@ impl PlantedSlot {
     pub fn has(self, _: Planted) -> bool {
         false
     }
+
+    /// If `bug` is planted, replaces `snapshot` by a copy without the locks that this bug overlooks.
+    #[inline]
+    pub(crate) fn hide_locks(self, bug: Planted, snapshot: &mut Arc<dyn Snapshot>) {
+        if self.has(bug) {
+            let keeps_runs = bug == Planted::LateRunReplacesWrite;
+            *snapshot = partial_copy(&**snapshot, keeps_runs).expect("the engine of a test does not fail");
+        }
+    }
+}
+
+/// Copies all versions, and either the runs or the other records of the `lock` column family.
+fn partial_copy(snapshot: &dyn Snapshot, keeps_runs: bool) -> Result<Arc<dyn Snapshot>, EngineError> {
+    let (copy, mut ops) = (MemoryEngine::new(), Vec::new());
+    for cf in [Cf::Data, Cf::Lock] {
+        let mut cursor = snapshot.cursor(cf, &[], &[]);
+        let mut is_valid = cursor.seek_to_first()?;
+        while is_valid {
+            let [key, record] = [cursor.key(), cursor.value()].map(Bytes::copy_from_slice);
+            if cf == Cf::Data || run::user_key(&key, &record).is_some() == keeps_runs {
+                ops.push(WriteOp::Put(cf, key, record));
+            }
+            is_valid = cursor.next()?;
+        }
+    }
+    copy.write(WriteBatch { ops }).map(|()| copy.snapshot())
 }

@@ -6,6 +6,8 @@
 //!
 //! Bulk loads send runs, and each file of a backup holds one.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use crate::Error;
@@ -21,6 +23,7 @@ pub struct SortedRun(Bytes);
 pub struct SortedRunBuilder(Vec<u8>);
 
 /// Takes the first row off `packed`; `None` when no whole row is left.
+#[inline]
 fn take_row<'a>(packed: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (key_len, rest) = packed.split_first_chunk()?;
     let (value_len, rest) = rest.split_first_chunk()?;
@@ -84,13 +87,47 @@ impl SortedRun {
 }
 
 impl SortedRunBuilder {
+    /// Takes the rows with the smallest keys off a few `runs`, until it has `bytes` or all of them. The result is in
+    /// key order. Fails with [`Error::AlreadyExists`] if one of its keys is in two runs.
+    pub fn merge_from(runs: &mut [SortedRun], bytes: usize) -> Result<Self, Error> {
+        let mut merged = SortedRunBuilder::default();
+        merged.reserve_for(bytes.min(runs.iter().map(|run| run.0.len()).sum()));
+        let mut rests = Vec::from_iter(runs.iter().map(|run| &run.0[..]));
+        while merged.bytes() < bytes {
+            let mut least: Option<(&[u8], usize, usize)> = None;
+            for (at, mut rest) in rests.iter().copied().enumerate() {
+                let Some((key, value)) = take_row(&mut rest) else { continue };
+                match least.map_or(Ordering::Less, |(least, ..)| key.cmp(least)) {
+                    Ordering::Less => least = Some((key, at, HEADER_LEN + key.len() + value.len())),
+                    Ordering::Equal => return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) }),
+                    Ordering::Greater => {}
+                }
+            }
+            let Some((_, at, len)) = least else { break };
+            merged.0.extend_from_slice(&rests[at][..len]);
+            rests[at] = &rests[at][len..];
+        }
+        let lengths = Vec::from_iter(rests.iter().map(|rest| rest.len()));
+        runs.iter_mut().zip(lengths).for_each(|(run, len)| run.0 = run.0.slice(run.0.len() - len..));
+        Ok(merged)
+    }
+
     /// Adds a row. The key is not empty; key and value have less than 4 GiB each.
+    #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
         for part in [key, value] {
             self.0.extend_from_slice(&u32::try_from(part.len()).expect("rows fit into a proposal").to_le_bytes());
         }
         self.0.extend_from_slice(key);
         self.0.extend_from_slice(value);
+    }
+
+    /// Makes room for about `bytes` in all, so that the buffer is not copied as it grows.
+    #[inline]
+    pub fn reserve_for(&mut self, bytes: usize) {
+        if self.0.capacity() < bytes {
+            self.0.reserve_exact(bytes + bytes / 8 - self.0.len());
+        }
     }
 
     /// Returns whether no row was added.
@@ -110,13 +147,17 @@ impl SortedRunBuilder {
         }
         let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
         let first = row_at(0).0;
-        let shared = rows(&self.0).fold(first.len(), |shared, (key, _)| common_prefix_len(&first[..shared], key));
-        let mut start = 0;
-        let mut order = Vec::from_iter(rows(&self.0).map(|(key, value)| {
+        let (count, shared) = rows(&self.0)
+            .fold((0, first.len()), |(count, shared), (key, _)| (count + 1, common_prefix_len(&first[..shared], key)));
+        let (mut start, mut order) = (0, Vec::with_capacity(count));
+        order.extend(rows(&self.0).map(|(key, value)| {
             let end = start + HEADER_LEN + key.len() + value.len();
-            (abbreviated_key(&key[shared..]), std::mem::replace(&mut start, end))
+            // As bytes, the number needs no padding.
+            (abbreviated_key(&key[shared..]).to_ne_bytes(), std::mem::replace(&mut start, end))
         }));
-        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0)));
+        order.sort_unstable_by(|a, b| {
+            u128::from_ne_bytes(a.0).cmp(&u128::from_ne_bytes(b.0)).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0))
+        });
         let (mut sorted, mut last) = (SortedRunBuilder(Vec::with_capacity(self.0.len())), None);
         for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {
             if last.replace(key) == Some(key) {
@@ -150,6 +191,23 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn merging_in_parts_agrees_with_sorting(
+            given in vec(proptest::collection::btree_set(any::<u8>(), 0..10), 0..4),
+            bytes in 1usize..60,
+        ) {
+            let run_of = |keys: Vec<&u8>| {
+                let mut rows = SortedRunBuilder::default();
+                keys.into_iter().for_each(|key| rows.push(&[*key], &[!*key]));
+                rows.sort().ok()
+            };
+            let mut runs = Vec::from_iter(given.iter().filter_map(|keys| run_of(keys.iter().collect())));
+            let parts: Option<Vec<_>> =
+                (0..30).map(|_| SortedRunBuilder::merge_from(&mut runs, bytes).ok().map(|part| part.0)).collect();
+            let merged = parts.map(|parts| SortedRun(parts.concat().into()));
+            prop_assert_eq!(merged, run_of(given.iter().flatten().collect()));
+        }
+
         #[test]
         fn sorting_agrees_with_a_map(given in vec((vec(0u8..2, 1..24), vec(any::<u8>(), 0..4)), 0..40)) {
             let mut rows = SortedRunBuilder::default();

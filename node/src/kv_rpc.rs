@@ -17,6 +17,7 @@ use tracing::Instrument;
 
 use crate::{
     AddressBook, CallError, NodeRpc,
+    backpressure::Backpressure,
     load::{LoadMeter, RequestSample},
 };
 
@@ -38,13 +39,15 @@ pub struct KvRpc {
     pub scan: Option<Arc<dyn StoreScan>>,
     /// The load meter, which counts the requests that this store's regions serve.
     pub load: Arc<LoadMeter>,
+    /// Delays bulk writes to regions that await a split.
+    pub backpressure: Backpressure,
     /// The clock that times the requests counted in `load`.
     pub clock: Arc<dyn Clock>,
 }
 
 impl KvRpc {
     /// Serves a kv request from another node. Refuses it if its cluster id or protocol version does not match.
-    pub async fn answer(&self, request: KvRequest) -> KvResponse {
+    pub async fn answer(&self, mut request: KvRequest) -> KvResponse {
         let header = request.header.clone().unwrap_or_default();
         if header.cluster_id != self.cluster.0 {
             return region_error_response(RegionError::cluster_mismatch(self.cluster, ClusterId(header.cluster_id)));
@@ -65,6 +68,7 @@ impl KvRpc {
             Some(Asked::Scan(scan)) => scan.fragment.clone(),
             _ => Bytes::new(),
         };
+        let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
         let (Reply { mut response, chunk }, round_trips) =
             critical_path::measure(0, pin!(self.service.call(request))).await;
         response.sequential_round_trips = round_trips as u32;
@@ -174,6 +178,7 @@ impl Rpc for KvRpc {
         let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
             let counted = RequestSample::of(&request);
+            let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
             let reply = self.service.call(request).instrument(span).await;
             self.record_load(counted, &reply.response);
             return Ok(reply);

@@ -26,6 +26,7 @@
 
 pub mod address_book;
 pub mod affinity;
+pub mod backpressure;
 pub mod cpu;
 pub mod drain;
 pub mod eventual;

@@ -128,7 +128,8 @@ impl RequestSample {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
             Asked::ScanSpans(r) => (false, r.spans.first().map(|span| &span.start_key), r.limit <= kv::SHORT_SCAN_ROWS),
-            Asked::Prewrite(r) => (true, r.mutations.first().map(|m| &m.key), r.spill == 0),
+            // Spills do not count, like bulk loads: they move on, so a split by their load only cuts off slivers.
+            Asked::Prewrite(r) if r.spill == 0 => (true, r.mutations.first().map(|m| &m.key), true),
             Asked::Commit(r) => (true, r.keys.first(), false),
             _ => return None,
         };

@@ -30,6 +30,7 @@ use tokio::sync::watch;
 
 use crate::{
     AddressBook, CpuProbe, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner,
+    backpressure::Backpressure,
     drain,
     eventual::EventualWriter,
     founding::{ProbeResults, record},
@@ -344,7 +345,7 @@ impl Node {
             #[cfg(feature = "planted-bugs")]
             planted: self.config.planted,
         };
-        let load = Arc::new(LoadMeter::default());
+        let (load, sizes) = (Arc::new(LoadMeter::default()), Arc::new(RegionSizes::new(origin.rules.split_bytes)));
         let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
         pd.set_local(sender.store, sender.boot_id, role.clone());
         let regions = Arc::new(store.clone());
@@ -368,6 +369,7 @@ impl Node {
             book: self.book.clone(),
             scan,
             load: load.clone(),
+            backpressure: Backpressure::new(store.clone(), engine.clone(), sizes.clone()),
             clock: clock.clone(),
         });
         let config = self.config.client.clone();
@@ -380,7 +382,6 @@ impl Node {
         let old_versions =
             OldVersions::new(store.clone(), engine, service, client.clone(), clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
-        let (sizes, verified, old_versions) = (Arc::default(), Arc::default(), Arc::new(old_versions));
         Ok(RunningNode {
             cluster,
             sender,
@@ -392,9 +393,9 @@ impl Node {
             load,
             sizes,
             verifier,
-            verify_counts: verified,
+            verify_counts: Arc::default(),
             public_kv,
-            old_versions,
+            old_versions: Arc::new(old_versions),
         })
     }
 

@@ -1,5 +1,9 @@
 //! Measures the sizes of the regions that this store leads, a few at a time, so that a store with many regions does not
 //! stall. [`SizeHistogramBuilder`] finds the distribution of a region's bytes, for a split by size.
+//!
+//! A size is that of the versions and locks in the engine's files. Both are compressed, so a region keeps about its
+//! size when locks become versions. Deleted records stay in the files for a while, and must not cause a split: the
+//! estimate of an oversized region is narrowed to the records that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::{Cf, KeyRange, LogIndex, Region, RegionId};
 use raftstore::{
-    ReplicaStatus, StoreHandle,
+    ReplicaStatus,
     engine::{Engine, EngineError},
 };
 
@@ -15,6 +19,12 @@ use crate::split_keys::{self, SizeHistogram};
 
 /// The number of regions measured in one round, least recently measured first: a few milliseconds of work.
 const AT_A_TIME: usize = 16;
+/// The number of regions without writes that one round checks for the effects of flushes and compactions.
+const IDLE_AT_A_TIME: usize = 64;
+/// The column families that hold a region's records.
+const FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
+/// An extent leaves out locks of up to 1/16 of the versions' size: seeking them steps over each recent commit's lock.
+const LOCKS_PART: u64 = 16;
 /// The number of records read to estimate the average record size.
 const RECORDS: u64 = 64;
 /// A region whose estimated size is below this many bytes is measured by scanning it, and the scan stops at this size.
@@ -31,6 +41,10 @@ pub struct RegionSize {
     /// The replica's applied index when the size was measured. The region is measured again once the index changes.
     applied: LogIndex,
     version: u64,
+    /// The engine's estimate for the whole range, which includes deleted records.
+    file_bytes: u64,
+    /// [`Engine::files_version`] at the time of `file_bytes`.
+    files_version: u64,
     /// The number of the `RegionSizes::round` call that measured the region, so that the oldest can be measured first.
     round: u64,
 }
@@ -39,85 +53,180 @@ pub struct RegionSize {
 struct SizeCache {
     round: u64,
     sizes: BTreeMap<RegionId, RegionSize>,
+    /// The regions that have outgrown the split size since the last call of [`RegionSizes::take_oversized`].
+    oversized_regions: BTreeSet<RegionId>,
 }
 
 /// The sizes of a store's regions.
-#[derive(Default)]
-pub struct RegionSizes(Mutex<SizeCache>);
+pub struct RegionSizes {
+    /// The size above which PD splits a region, in bytes.
+    pub split_bytes: u64,
+    cache: Mutex<SizeCache>,
+}
 
 impl RegionSizes {
-    /// Measures a few of the regions in `led_regions` that have changed since their last measurement, the least
-    /// recently measured first. Returns whether more regions are waiting to be measured.
-    pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led_regions: &[&ReplicaStatus]) -> bool {
-        let mut state = self.0.lock();
-        state.round += 1;
-        let round = state.round;
+    /// Creates an empty cache of sizes.
+    pub fn new(split_bytes: u64) -> Self {
+        RegionSizes { split_bytes, cache: Mutex::default() }
+    }
+
+    /// Measures a few of the regions in `led_regions` that may have changed since their last measurement, the least
+    /// recently measured first. Adds those with a new size to `resized_regions`. Returns whether more are waiting.
+    pub fn round(
+        &self,
+        engine: &dyn Engine,
+        led_regions: &[&ReplicaStatus],
+        resized_regions: &mut BTreeSet<RegionId>,
+    ) -> bool {
+        let files_version = engine.files_version();
         let here: BTreeSet<_> = led_regions.iter().map(|r| r.view.region.id).collect();
-        state.sizes.retain(|id, _| here.contains(id));
-        let mut due: Vec<_> = led_regions
-            .iter()
-            .filter_map(|r| {
-                let (id, version) = (r.view.region.id, r.view.region.epoch.version);
-                match state.sizes.get(&id) {
-                    Some(s) if s.applied == r.applied && s.version == version => None,
-                    size => Some((size.map_or(0, |s| s.round), r)),
+        let mut cache = self.cache.lock();
+        cache.round += 1;
+        cache.sizes.retain(|id, _| here.contains(id));
+        let round = cache.round;
+        drop(cache);
+        let mut due = Vec::from_iter(led_regions.iter().map(|r| (self.of(&r.view.region), *r)));
+        due.retain(|(size, r)| size.applied != r.applied || size.files_version != files_version);
+        due.sort_by_key(|(size, r)| (size.round, r.view.region.id));
+        let (idle, active): (Vec<_>, Vec<_>) = due.into_iter().partition(|(size, r)| size.applied == r.applied);
+        for (old, replica) in active.iter().take(AT_A_TIME).chain(idle.iter().take(IDLE_AT_A_TIME)) {
+            let (region, applied) = (&replica.view.region, replica.applied);
+            let size = engine.approximate_size(&region.range.start, &region.range.end).and_then(|file_bytes| {
+                let (bytes, keys) = match (old.applied, old.file_bytes) == (applied, file_bytes) {
+                    true => (old.bytes, old.keys),
+                    false => self.measure(engine, &region.range, file_bytes)?,
+                };
+                Ok(RegionSize { bytes, keys, applied, version: region.epoch.version, file_bytes, files_version, round })
+            });
+            match size {
+                Ok(size) => {
+                    let mut cache = self.cache.lock();
+                    cache.sizes.insert(region.id, size);
+                    resized_regions.extend((size.bytes != old.bytes).then_some(region.id));
+                    if (old.bytes..size.bytes).contains(&self.split_bytes) {
+                        cache.oversized_regions.insert(region.id);
+                    }
                 }
-            })
-            .collect();
-        due.sort_by_key(|(measured, r)| (*measured, r.view.region.id));
-        let more = due.len() > AT_A_TIME;
-        for (_, replica) in due.into_iter().take(AT_A_TIME) {
-            match measure(store, engine, &replica.view.region) {
-                Ok((bytes, keys)) => {
-                    let (applied, version) = (replica.applied, replica.view.region.epoch.version);
-                    state.sizes.insert(replica.view.region.id, RegionSize { bytes, keys, applied, version, round });
-                }
-                Err(error) => {
-                    tracing::warn!(region = replica.view.region.id.0, %error, "a region could not be measured")
-                }
+                Err(error) => tracing::warn!(region = region.id.0, %error, "a region could not be measured"),
             }
         }
-        more
+        active.len() > AT_A_TIME || idle.len() > IDLE_AT_A_TIME
     }
 
-    /// Returns a region's last measured size, or zero if it was not measured yet.
-    pub fn of(&self, region: RegionId) -> RegionSize {
-        self.0.lock().sizes.get(&region).copied().unwrap_or_default()
+    /// Returns a region's last measured size, or zero if it was not measured since its last split or merge.
+    pub fn of(&self, region: &Region) -> RegionSize {
+        let size = self.cache.lock().sizes.get(&region.id).copied();
+        size.filter(|size| size.version == region.epoch.version).unwrap_or_default()
+    }
+
+    /// Estimates a region's present size in bytes, without reading a record. If it has outgrown the split size, it is
+    /// measured and reported next. Fails if the engine does.
+    pub fn current_bytes(&self, engine: &dyn Engine, region: &Region) -> Result<u64, EngineError> {
+        let old = self.of(region);
+        let deleted_bytes = old.file_bytes.saturating_sub(old.bytes);
+        let bytes = engine.approximate_size(&region.range.start, &region.range.end)?.saturating_sub(deleted_bytes);
+        if (old.bytes..bytes).contains(&self.split_bytes) {
+            let mut cache = self.cache.lock();
+            cache.sizes.entry(region.id).and_modify(|size| size.round = 0);
+            cache.oversized_regions.insert(region.id);
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the regions that have outgrown the split size since the last call. PD should hear of them at once.
+    pub fn take_oversized(&self) -> BTreeSet<RegionId> {
+        std::mem::take(&mut self.cache.lock().oversized_regions)
+    }
+
+    /// Returns the bytes and the number of versions in `range`, for which the engine estimates `file_bytes`.
+    fn measure(&self, engine: &dyn Engine, range: &KeyRange, file_bytes: u64) -> Result<(u64, u64), EngineError> {
+        let bytes = match file_bytes > self.split_bytes {
+            true => Extent::of(engine, range)?.map_or(0, |extent| extent.bytes),
+            false => file_bytes,
+        };
+        let (mut records, mut seen, mut all) = (0, 0, true);
+        // A cursor over locks would step over a tombstone for each recent commit.
+        for_each_record(engine, &[Cf::Data], range, |_, size| {
+            records += 1;
+            seen += size;
+            all = if bytes < READ_BYTES { seen < READ_BYTES } else { records < RECORDS };
+            all
+        })?;
+        let keys = if all { records } else { bytes.max(seen).saturating_mul(records) / seen.max(1) };
+        Ok((bytes.max(seen), keys))
     }
 }
 
-fn measure(store: &StoreHandle, engine: &dyn Engine, region: &Region) -> Result<(u64, u64), EngineError> {
-    let bytes = store.approximate_bytes(&region.range)?;
-    let (mut records, mut seen, mut all) = (0, 0, true);
-    for_each_version(engine, &region.range, |_, size| {
-        records += 1;
-        seen += size;
-        all = if bytes < READ_BYTES { seen < READ_BYTES } else { records < RECORDS };
-        all
-    })?;
-    let keys = if all { records } else { bytes.max(seen).saturating_mul(records) / seen.max(1) };
-    Ok((bytes.max(seen), keys))
+/// The part of a range from its first record to its last. It leaves out the deleted records around them.
+struct Extent {
+    first_key: Vec<u8>,
+    first_user_key: Vec<u8>,
+    last_key: Vec<u8>,
+    bytes: u64,
 }
 
-fn user_key(engine_key: &[u8]) -> &[u8] {
-    kv::codec::split_versioned(engine_key).map_or(engine_key, |(user, _)| user)
+impl Extent {
+    /// Returns `None` if the range has neither versions nor locks that count.
+    fn of(engine: &dyn Engine, range: &KeyRange) -> Result<Option<Extent>, EngineError> {
+        let (snapshot, mut extents) = (engine.snapshot(), Vec::new());
+        let size = |cf| engine.family_size(cf, &range.start, &range.end);
+        let counts_locks = size(Cf::Lock)? > size(Cf::Data)? / LOCKS_PART;
+        for cf in FAMILIES.into_iter().filter(|cf| *cf != Cf::Lock || counts_locks) {
+            let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
+            if cursor.seek_to_first()? {
+                let first_key = cursor.key().to_vec();
+                let first_user_key = user_key(cf, cursor.key(), cursor.value()).to_vec();
+                let last_key = if cursor.seek_to_last()? { cursor.key().to_vec() } else { first_key.clone() };
+                let bytes = engine.family_size(cf, &first_key, &[&last_key[..], &[0]].concat())?;
+                extents.push(Extent { first_key, first_user_key, last_key, bytes });
+            }
+        }
+        Ok(extents.into_iter().reduce(|one, other| Extent {
+            first_key: one.first_key.min(other.first_key),
+            first_user_key: one.first_user_key.min(other.first_user_key),
+            last_key: one.last_key.max(other.last_key),
+            bytes: one.bytes + other.bytes,
+        }))
+    }
 }
 
-/// Calls `next` with the user key and byte size of each MVCC version in `range`, in key order, until it returns false.
-/// Returns the engine key at which to resume, or `None` at the end of the range.
-fn for_each_version(
+/// Returns the user key under which a record is stored. A split anywhere else could part the records of one key.
+fn user_key<'a>(cf: Cf, key: &'a [u8], record: &'a [u8]) -> &'a [u8] {
+    if cf == Cf::Lock && !kv::mvcc::lock::is_rollback(record) {
+        return raftstore::engine::run::user_key(key, record).unwrap_or(key);
+    }
+    kv::codec::split_versioned(key).map_or(key, |(user, _)| user)
+}
+
+/// Calls `next` with the user key and byte size of each record of `families` in `range`, in key order, until it returns
+/// false. Returns the engine key at which to resume, or `None` at the end of the range.
+fn for_each_record(
     engine: &dyn Engine,
+    families: &[Cf],
     range: &KeyRange,
     mut next: impl FnMut(&[u8], u64) -> bool,
 ) -> Result<Option<Bytes>, EngineError> {
     let snapshot = engine.snapshot();
-    let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-    let (mut more, mut wants_key) = (cursor.seek_to_first()?, true);
-    while more && wants_key {
-        wants_key = next(user_key(cursor.key()), (cursor.key().len() + cursor.value().len()) as u64);
-        more = cursor.next()?;
+    let (mut cursors, mut wants_key) = (Vec::new(), true);
+    for cf in families {
+        let mut cursor = snapshot.cursor(*cf, &range.start, &range.end);
+        if cursor.seek_to_first()? {
+            cursors.push((*cf, cursor));
+        }
     }
-    Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))
+    while let Some(at) = (0..cursors.len()).min_by_key(|at| cursors[*at].1.key()) {
+        let (cf, cursor) = &mut cursors[at];
+        let (key, record) = (cursor.key(), cursor.value());
+        // Resuming at the start would never end, if two families have a record there.
+        if !wants_key && key != range.start {
+            return Ok(Some(Bytes::copy_from_slice(key)));
+        }
+        wants_key = next(user_key(*cf, key, record), (key.len() + record.len()) as u64);
+        if !cursor.next()? {
+            cursors.remove(at);
+        }
+    }
+    Ok(None)
 }
 
 /// The bytes that one call of `advance` reads when it scans a region: a few milliseconds of work.
@@ -130,6 +239,8 @@ const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
 /// The resolution of an estimated size histogram: it has at least this many buckets for each region that the split will
 /// produce.
 const SPANS_OF_A_PART: u64 = 32;
+/// A range below this many bytes is not bisected. An estimate misses the range's last block, which may be a whole run.
+const SPAN_BYTES_MIN: u64 = 256 << 10;
 
 /// Builds a histogram of a region's bytes over its keys, to choose split keys. Works in steps of a few milliseconds.
 ///
@@ -164,7 +275,7 @@ impl SizeHistogramBuilder {
 
     fn read_page(&mut self, engine: &dyn Engine) -> Result<(), EngineError> {
         let (Some(range), mut read) = (self.pending_ranges.pop(), 0) else { return Ok(()) };
-        let next = for_each_version(engine, &range, |key, bytes| {
+        let next = for_each_record(engine, &FAMILIES, &range, |key, bytes| {
             self.outline.push(key, bytes);
             read += bytes;
             read < PAGE_BYTES
@@ -174,21 +285,16 @@ impl SizeHistogramBuilder {
     }
 
     fn estimate_next_range(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
-        let (Some(range), snapshot) = (self.pending_ranges.pop(), engine.snapshot()) else { return Ok(()) };
-        let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
-        if !cursor.seek_to_first()? {
+        let Some(range) = self.pending_ranges.pop() else { return Ok(()) };
+        let Some(Extent { first_key, first_user_key, last_key, bytes }) = Extent::of(engine, &range)? else {
             return Ok(());
-        }
-        let first = cursor.key().to_vec();
-        let last = if cursor.seek_to_last()? { cursor.key() } else { &first[..] };
-        // Narrow the range to its first and last existing key, so that the estimate leaves out deleted records around
-        // them.
-        let bytes = engine.approximate_size(&first, &[last, &[0][..]].concat())?;
-        match split_keys::between(&first, last).filter(|_| bytes > most) {
+        };
+        match split_keys::between(&first_key, &last_key).filter(|_| bytes > most.max(SPAN_BYTES_MIN)) {
             Some(key) => {
-                self.pending_ranges.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)])
+                let end = [&last_key[..], &[0]].concat();
+                self.pending_ranges.extend([KeyRange::new(key.clone(), end), KeyRange::new(first_key, key)]);
             }
-            None => self.outline.push(user_key(&first), bytes),
+            None => self.outline.push(&first_user_key, bytes),
         }
         Ok(())
     }
@@ -197,7 +303,11 @@ impl SizeHistogramBuilder {
 #[cfg(test)]
 mod tests {
     use proto::{Timestamp, keyspace};
-    use raftstore::engine::rocks::{RocksEngine, RocksOptions};
+    use raftstore::engine::{
+        WriteBatch, WriteOp,
+        memory::MemoryEngine,
+        rocks::{RocksEngine, RocksOptions},
+    };
 
     use super::*;
 
@@ -222,12 +332,34 @@ mod tests {
             records.try_for_each(|(key, value)| put(&kv::codec::versioned(&key, Timestamp(7)), value))
         });
         engine.ingest_file(Cf::Data, file.unwrap()).unwrap();
+        cuts_of(&engine, parts)
+    }
+
+    fn cuts_of(engine: &dyn Engine, parts: usize) -> (Vec<Bytes>, usize) {
         let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
-        let (mut outliner, mut pauses) = (SizeHistogramBuilder::new(&engine, &range, parts).unwrap(), 0);
-        while outliner.advance(&engine).unwrap() {
+        let (mut outliner, mut pauses) = (SizeHistogramBuilder::new(engine, &range, parts).unwrap(), 0);
+        while outliner.advance(engine).unwrap() {
             pauses += 1;
         }
         (outliner.outline.cuts(range, parts), pauses)
+    }
+
+    #[test]
+    fn a_region_of_few_versions_and_many_locks_is_cut_evenly() {
+        // The first is scanned, and the second estimated.
+        for record_bytes in [2 << 10, 32 << 10] {
+            let (engine, record) = (MemoryEngine::default(), Bytes::from(vec![0; record_bytes]));
+            let put = |row| match row < 100 {
+                true => WriteOp::Put(Cf::Data, kv::codec::versioned(&key(100, row), Timestamp(7)), record.clone()),
+                false => WriteOp::Put(Cf::Lock, key(100, row).into(), record.clone()),
+            };
+            engine.write(WriteBatch { ops: (0..1_000).map(put).collect() }).unwrap();
+            let (cuts, _) = cuts_of(&engine, 4);
+            assert_eq!(cuts.len(), 3);
+            for (cut, row) in cuts.iter().zip([250, 500, 750]) {
+                assert!((row - 10..row + 10).any(|row| key(100, row) == *cut), "{cut:?}");
+            }
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! Reports may therefore arrive late, twice, in any order, or from a leader that does not yet know that it was deposed.
 
 mod region_view;
+mod size_borders;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,6 +159,7 @@ pub struct Cluster {
     regions: BTreeMap<RegionId, RegionView>,
     /// When this PD last saw each region's key range change.
     reshaped_ms: BTreeMap<RegionId, u64>,
+    pub(crate) size_borders: size_borders::SizeBorders,
     by_start: BTreeMap<Bytes, RegionId>,
     /// The regions that each store leads, so that a store's report is processed without scanning all regions.
     by_leader: BTreeMap<StoreId, Leaderships>,
@@ -178,6 +180,7 @@ impl Default for Cluster {
 
             regions: BTreeMap::new(),
             reshaped_ms: BTreeMap::new(),
+            size_borders: Default::default(),
             by_start: BTreeMap::new(),
             by_leader: BTreeMap::new(),
             placement_rules: PlacementRules::default(),
@@ -285,6 +288,7 @@ impl Cluster {
         }
         let known_version = old.map(|old| old.region.epoch.version);
         if known_version != Some(view.region.epoch.version) {
+            self.size_borders.observe(&view.region);
             self.reshaped_ms.insert(view.region.id, now.monotonic_ms);
         }
         for id in self.overlapping(&view.region.range) {

@@ -54,9 +54,19 @@ impl Batch {
             prefix,
         }));
     }
-    /// Makes every replica ingest a sorted file, whose user keys range from `first_key` to `last_key`.
-    pub fn ingest(&mut self, cf: Cf, first_key: Bytes, last_key: Bytes, file: Bytes) {
-        self.push(Kind::Ingest(wire::Ingest { cf: cf as i32, first_key, last_key, file }));
+    /// Makes every replica ingest a sorted file of versions at `ts`, whose user keys range from `first_key` to `last_key`.
+    pub fn ingest(&mut self, cf: Cf, first_key: Bytes, last_key: Bytes, file: Bytes, ts: crate::Timestamp) {
+        self.push(Kind::Ingest(wire::Ingest { cf: cf as i32, first_key, last_key, file, version_ts: ts.0 }));
+    }
+
+    /// Moves the entries of the run under `key` to the `data` column family; see [`wire::Unpack`].
+    pub fn unpack(&mut self, key: Bytes, offset: u32, key_suffix: Bytes) {
+        self.push(Kind::Unpack(wire::Unpack { key, offset, key_suffix }));
+    }
+
+    /// Replaces the run under `key` by single records for its entries, except those of the sorted `omitted_keys`.
+    pub fn dissolve_run(&mut self, key: Bytes, omitted_keys: Vec<Bytes>) {
+        self.push(Kind::DissolveRun(wire::DissolveRun { key, omitted_keys }));
     }
     /// Makes every replica hash the region's state at this entry, to compare replicas; `id` identifies the comparison.
     pub fn mark(&mut self, id: u64) {

@@ -54,6 +54,12 @@ pub enum Feature {
     VoteWithoutData,
     /// Requests that save round trips between nodes: read barriers, read leases, lock leases and draws from sequences.
     FewRoundTrips,
+    /// The kinds of jobs that show the progress of schema changes.
+    SchemaJobs,
+    /// Records that lock many keys at once, and the Raft operations on them.
+    RunLocks,
+    /// A table's expiration expression, and the jobs that delete its expired rows.
+    RowLevelTtl,
 }
 
 impl Feature {
@@ -73,6 +79,9 @@ impl Feature {
             | Feature::SyncLedger
             | Feature::VoteWithoutData
             | Feature::FewRoundTrips
+            | Feature::SchemaJobs
+            | Feature::RunLocks
+            | Feature::RowLevelTtl
             | Feature::LogicalReplication => 3,
         }
     }
@@ -91,8 +100,11 @@ impl Feature {
             Feature::ExtensionTypes => "a type of this extension",
             Feature::SyncLedger => "the sync ledger",
             Feature::VoteWithoutData => "a vote of a replica without data",
+            Feature::RunLocks => "a run lock",
             Feature::FewRoundTrips => "a request that saves round trips",
+            Feature::SchemaJobs => "the job of a schema change",
             Feature::RowVersions => "the system column xmin",
+            Feature::RowLevelTtl => "row-level TTL",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",
         }

@@ -158,6 +158,8 @@ pub enum Planted {
     TruncateUnsynced,
     /// Injected bug: the applied index is written before the data, instead of atomically with it.
     TornApply,
+    /// Injected bug: the store loop applies a region's light entries while the apply thread has earlier ones.
+    ApplyOutOfOrder,
     /// Injected bug: requests are served and proposals applied although their region epoch is outdated.
     StaleEpoch,
     /// Injected bug: the replica of a newly split region sends messages before the split is durable. After a crash the
@@ -193,4 +195,6 @@ pub enum Planted {
     LeadOnFullDisk,
     /// Injected bug: a store starts and votes although its Raft log has lost synced records.
     CutLogVotes,
+    /// Injected bug: a split does not cut the runs that cross its borders.
+    UncutRun,
 }

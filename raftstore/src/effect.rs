@@ -131,7 +131,7 @@ pub struct Effects {
     pub sends: BTreeMap<StoreId, Vec<wire::RaftMessage>>,
     /// The Raft log write to perform, if any. Log writes must be performed in the order in which they are issued.
     pub log: Option<LogWrite>,
-    /// The tasks that apply committed entries or destroy replicas. They must run in order.
+    /// The tasks that apply committed entries or destroy replicas. [`crate::apply::ApplyRouter`] keeps their order.
     pub apply: Vec<ApplyTask>,
     /// Whether `apply` has entries of a region that this store leads, so that proposers may be waiting for them.
     pub leader_applies: bool,
@@ -186,7 +186,7 @@ pub struct LogWrite {
     pub sync: bool,
 }
 
-/// Work for the applier on one region's state. Tasks run in order.
+/// Work for the applier on one region's state. A region's tasks run in order.
 #[derive(Clone, Debug)]
 pub struct ApplyTask {
     /// The region's metadata as `StoreCore` knows it. The applier may have newer metadata from an earlier entry.

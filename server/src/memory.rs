@@ -123,12 +123,13 @@ impl Budget {
             read_leases: kv::ReadLeaseLimits::default(),
         }
     }
-    /// The sizes of one node's RocksDB block cache and memtables.
-    pub fn rocks(self) -> RocksOptions {
+    /// The sizes of one node's RocksDB block cache and memtables. A memtable is smaller than `split_bytes`, because its
+    /// contents count for a region's size only after a flush.
+    pub fn rocks(self, split_bytes: u64) -> RocksOptions {
         let (node_bytes, default) = (self.bytes / self.nodes, RocksOptions::default());
         RocksOptions {
             block_cache_bytes: node_bytes / 8,
-            memtable_bytes: default.memtable_bytes.min(node_bytes / 32),
+            memtable_bytes: default.memtable_bytes.min(node_bytes / 32).min(split_bytes as usize / 3 * 2),
             ..default
         }
     }

@@ -4,7 +4,8 @@
 
 The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster version 2.
 The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version must be refused until the upgrade
-is finalized, and finalizing must be refused while an old node runs. Fails when a check is missed.
+is finalized, and finalizing must be refused while an old node runs. Large writes run through a new node before and after finalizing.
+Fails when a check is missed.
 """
 
 import argparse
@@ -13,6 +14,7 @@ import contextlib
 import http.client
 import itertools
 import pathlib
+import random
 import signal
 import subprocess
 import sys
@@ -23,8 +25,10 @@ import time
 import psycopg
 
 from tests.faults.invariants import check_cluster, check_history
+from tests.faults.write_model import Model
 from tests.harness.checks import Checks, wait_for
 from tests.harness.servers import READY_SECONDS, FlareDB
+from tests.harness.systems import logs_on_failure
 
 NODES = 3
 NEW_CLUSTER_VERSION = 3
@@ -39,6 +43,7 @@ PAUSE_SECONDS = 2
 PROPAGATION_SECONDS = 30
 # Bank transactions per second. The limit keeps the history small enough to check.
 BANK_RATE = 100
+LARGE_ROWS = 20_000
 
 
 class MixedCluster(FlareDB):
@@ -140,7 +145,18 @@ def finalize(cluster, n):
     return subprocess.run(cluster.command(n, "ctl", "cluster", "finalize-upgrade"), capture_output=True, text=True)
 
 
-def roll(cluster, checks, name, binary):
+def write_large(cluster, checks, model, step, gateway):
+    """Runs large writes through one node, and reads the result through the next."""
+    for kind in ["copy", "update", "delete"]:
+        model.write(kind, model.prepare(kind, LARGE_ROWS), LARGE_ROWS)
+    with cluster.connect(gateway) as session:
+        model.execute(session)
+    with cluster.connect((gateway + 1) % NODES) as session:
+        differences = model.differences(session, model.read(session))
+    checks.holds(f"{step}: a large COPY, UPDATE and DELETE leave the right rows", not differences, differences)
+
+
+def roll(cluster, checks, model, name, binary):
     """Replaces the binary of one node after another, and checks after each that the new version is still unavailable."""
     for n in range(NODES):
         began = time.monotonic()
@@ -152,6 +168,8 @@ def roll(cluster, checks, name, binary):
             continue
         step, state = f"{name}, {len(new_nodes)} new", run_gated_statement(cluster, new_nodes[-1])
         checks.holds(f"{step}: reading xmin fails with {NOT_FINALIZED}", state == NOT_FINALIZED, state)
+        if n in (0, NODES - 1):
+            write_large(cluster, checks, model, step, new_nodes[-1])
         if len(new_nodes) < NODES:
             done = finalize(cluster, new_nodes[-1])
             is_refused = done.returncode != 0 and "unrecognized subcommand" not in done.stderr
@@ -187,11 +205,13 @@ def start_bank(stack, cluster, folder, seconds):
 
 def upgrade(stack, cluster, folder, checks, seconds):
     bank, bank_ends = start_bank(stack, cluster, folder, seconds), time.monotonic() + seconds
+    model = Model("upgrade", random.Random(0))
     with Writer(cluster) as writer:
         time.sleep(PAUSE_SECONDS)
         for name, binary in [("upgrade", cluster.new), ("rollback", cluster.old), ("second upgrade", cluster.new)]:
-            roll(cluster, checks, name, binary)
+            roll(cluster, checks, model, name, binary)
         finish_upgrade(cluster, checks)
+        write_large(cluster, checks, model, "finalized", 0)
         left = bank_ends - time.monotonic()
         checks.holds("the bank runs throughout", left > 0 and bank.poll() is None, f"{left:.0f} s of --seconds are left")
         time.sleep(max(0, left))
@@ -214,13 +234,9 @@ def main():
         if cluster.old == cluster.new:
             parser.error("--old names the current build")
         stack.enter_context(cluster)
-        try:
+        with logs_on_failure(folder):
             upgrade(stack, cluster, folder, checks, options.seconds)
             checks.end()
-        except BaseException:
-            for log in sorted(cluster.folder.glob("*.log")):
-                print(f"  {log.name}: {log.read_text()[-1000:]}", file=sys.stderr)
-            raise
 
 
 if __name__ == "__main__":

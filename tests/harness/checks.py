@@ -1,5 +1,7 @@
 """Prints PASS or MISSED for each check, and remembers the missed ones."""
 
+import contextlib
+import threading
 import time
 
 
@@ -39,6 +41,29 @@ def percentile(values, part):
     """The nearest-rank percentile of `values`; `part` is from 0 to 100."""
     ordered = sorted(values)
     return ordered[max(0, min(len(ordered) - 1, -(-len(ordered) * part // 100) - 1))]
+
+
+@contextlib.contextmanager
+def in_background(action, every):
+    """Calls `action` in a thread, with pauses of `every` seconds, during a `with` block. Its exception is raised at the end of the block."""
+    stop, errors = threading.Event(), []
+
+    def repeat():
+        try:
+            while not stop.wait(every):
+                action()
+        except BaseException as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=repeat, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+    thread.join()
+    if errors:
+        raise errors[0]
 
 
 def wait_for(what, seconds, condition, every=0.1):

@@ -6,6 +6,7 @@ import http.client
 import pathlib
 import re
 import subprocess
+import sys
 import threading
 
 from tests.harness.servers import FlareDB, Postgres
@@ -34,6 +35,17 @@ def systems(options, nodes, flags=(), connections=100):
         if not options.only:
             started.append(stack.enter_context(Postgres(options.folder / "postgres", nodes - 1, connections)))
         yield started
+
+
+@contextlib.contextmanager
+def logs_on_failure(folder):
+    """Prints the ends of the logs of all servers in `folder` when a `with` block fails."""
+    try:
+        yield
+    except BaseException:
+        for log in sorted(folder.glob("*/*.log")):
+            print(f"  {log.relative_to(folder)}: {log.read_text()[-1000:]}", file=sys.stderr)
+        raise
 
 
 def gateway_ports(system, count):

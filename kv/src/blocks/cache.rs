@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange};
-use raftstore::{Instant, engine::WriteOp};
+use raftstore::{
+    Instant,
+    engine::{WriteOp, run::Run},
+};
 
 use super::{Block, BlockLimits};
 use crate::{codec, mvcc::lock};
@@ -168,6 +171,11 @@ impl BlockCache {
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, _) => self.on_key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                _ if let Some(run) = Run::written_by(op) => {
+                    if self.follows(&run.first_key(), &run.key) {
+                        run.keys().for_each(|key| self.on_key_written(&key));
+                    }
+                }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_key_written(key),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));

@@ -56,6 +56,11 @@ impl Client {
         stream::iter(requests).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await
     }
 
+    /// Runs [`SortedRunBuilder::sort`] in a background task.
+    pub fn sort_in_background(&self, rows: SortedRunBuilder) -> BoxFuture<'static, Result<SortedRun, Error>> {
+        self.in_background(async move { rows.sort() })
+    }
+
     /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
     pub fn load_in_background(&self, rows: SortedRunBuilder, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
@@ -156,10 +161,10 @@ impl Client {
         }
     }
 
-    fn in_background(
+    fn in_background<T: Send + 'static>(
         &self,
-        work: impl Future<Output = Result<(), Error>> + Send + 'static,
-    ) -> BoxFuture<'static, Result<(), Error>> {
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, Error>> {
         let (done, outcome) = oneshot::channel();
         self.inner.spawn.spawn_bulk(work.map(|result| drop(done.send(result))).boxed());
         outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()

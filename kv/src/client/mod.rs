@@ -61,6 +61,7 @@ pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
 pub(crate) use buffer::set_covered_check_ts;
+pub use commit::spill::sorted::SortedPart;
 pub use feed::ChangeScan;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
@@ -96,6 +97,8 @@ pub struct ClientConfig {
     pub flush_keys: usize,
     /// Maximum number of row locks that one transaction keeps in memory. Beyond it, they are written to the stores.
     pub spill_rows: usize,
+    /// A two-phase prewrite of this many keys writes run locks, and larger statements send sorted writes.
+    pub run_keys: usize,
     /// The size in bytes from which the replicas ingest a bulk load as an SST file. Smaller files would only make work
     /// for compactions.
     pub ingest_bytes: usize,
@@ -124,6 +127,7 @@ impl Default for ClientConfig {
             // sent and one being filled.
             flush_keys: 48_000,
             spill_rows: 100_000,
+            run_keys: 512,
             ingest_bytes: 256 << 10,
             plant: PlantedSlot::default(),
         }

@@ -21,6 +21,8 @@ const IDLE_MEMORY_DIVISOR: usize = 16;
 pub(crate) struct FeedIndex {
     limits: FeedLimits,
     versions: VersionLog,
+    /// The highest timestamp of the files that were ingested since the start.
+    max_load_ts: Timestamp,
     /// Up to date only while `last_request` is set.
     locks: LockIndex,
     /// When a feed was last read here; `None` while the index is idle.
@@ -38,7 +40,13 @@ impl FeedIndex {
     pub(crate) fn new(limits: FeedLimits) -> Self {
         let mut versions = VersionLog::new(limits.memory_bytes);
         versions.set_limit(limits.memory_bytes / IDLE_MEMORY_DIVISOR);
-        FeedIndex { limits, versions, locks: LockIndex::new(limits.listed_locks, 0), last_request: None }
+        FeedIndex {
+            limits,
+            versions,
+            max_load_ts: Timestamp::ZERO,
+            locks: LockIndex::new(limits.listed_locks, 0),
+            last_request: None,
+        }
     }
 
     pub(crate) fn limits(&self) -> FeedLimits {
@@ -94,6 +102,16 @@ impl FeedIndex {
 
     pub(crate) fn locks(&mut self) -> &mut LockIndex {
         &mut self.locks
+    }
+
+    /// Records that a file of versions at `ts` was ingested. These are no changes for a feed.
+    pub(crate) fn on_file_ingested(&mut self, ts: Timestamp) {
+        self.max_load_ts = self.max_load_ts.max(ts);
+    }
+
+    /// Like [`FeedIndex::version_hints`], but `None` if ingested files may have versions in the interval too.
+    pub(crate) fn complete_version_hints(&self, query: &FeedQuery) -> Option<VersionHints> {
+        (self.max_load_ts <= query.since).then(|| self.versions.hints(query))
     }
 
     /// Returns where the versions of `query` can be, in an engine snapshot that was taken before this call.

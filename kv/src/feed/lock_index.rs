@@ -14,7 +14,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, keyspace, wire::LockRecord};
-use raftstore::engine::{Snapshot, WriteOp};
+use raftstore::engine::{
+    Snapshot, WriteOp,
+    run::{Run, lock_cursor},
+};
 
 use super::{FeedQuery, range_set::RangeSet};
 use crate::mvcc::{
@@ -86,6 +89,13 @@ impl LockIndex {
         let mut runs = Vec::new();
         for op in ops {
             match op {
+                _ if let Some(run) = Run::written_by(op) => {
+                    runs.push(LockRun {
+                        owner: crate::txn::runs::owner(&run.key),
+                        first: run.first_key(),
+                        last: run.last_key().into(),
+                    });
+                }
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
                     Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed => {
                         add_to_runs(&mut runs, lock.start_ts, key);
@@ -232,7 +242,7 @@ impl LockSearch<'_> {
     /// Scans the locks of `scan.range` up to the first that ends the page, and records what it has seen.
     fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
         let (snapshot, limit) = (self.snapshot, self.records + self.max_records);
-        let mut cursor = snapshot.cursor(Cf::Lock, &scan.range.start, &scan.range.end);
+        let mut cursor = lock_cursor(snapshot, &scan.range.start, &scan.range.end);
         let (mut is_valid, mut page_end) = (cursor.seek_to_first()?, None);
         while is_valid {
             let (key, record) = (cursor.key(), cursor.value());

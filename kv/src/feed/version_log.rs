@@ -164,6 +164,15 @@ pub(crate) struct VersionHints {
 }
 
 impl VersionHints {
+    /// Returns whether the engine keys `range` may have a version in the interval of `query`.
+    pub(crate) fn may_have_version(&self, range: &proto::KeyRange, query: &FeedQuery) -> bool {
+        self.unlisted_ranges.overlaps(range)
+            || self
+                .chunks
+                .iter()
+                .any(|chunk| chunk.iter().any(|key| query.includes(commit_ts_of(key)) && range.contains(key)))
+    }
+
     /// Returns a cursor over the listed versions in the interval of `query`.
     pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ChunkMergeCursor<'a> {
         let first = |(at, chunk): (usize, &'a Arc<VersionKeyChunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));

@@ -7,15 +7,20 @@ use proto::{
     Batch, KeyRange, Timestamp,
     wire::{
         CheckSecondariesRequest, CheckTxnRequest, CommitRequest, DropGenerationsRequest, HeartbeatTxnRequest, KeyError,
-        LockRecord, Mutation, MutationKind, PrewriteRequest, ResolveRequest, RollbackRequest, ValidateRequest,
-        check_secondaries_response::Outcome as Found, check_txn_response::Outcome as Fate, key_error::Kind, op,
+        LockRecord, Mutation, MutationKind, PrewriteRequest, ResolveRequest, RollbackRequest, SortedWrites,
+        ValidateRequest, check_secondaries_response::Outcome as Found, check_txn_response::Outcome as Fate,
+        key_error::Kind, op,
     },
 };
-use raftstore::engine::{Cf, Engine, Snapshot, memory::MemoryEngine};
+use raftstore::engine::{
+    Cf, Engine, Snapshot,
+    memory::MemoryEngine,
+    run::{self, Run},
+};
 
 use super::{Outcome, key, next, rest};
 use crate::{
-    codec, local,
+    SortedWrite, codec, local,
     mvcc::{
         BypassedLocks, Reader, Version, WriteKind,
         lock::{self, LockCfRecord},
@@ -35,9 +40,10 @@ impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let view = self.engine.snapshot();
         let reader = Reader::new(view.as_ref());
-        let (batch, answer) = match name {
+        let (mut batch, answer) = match name {
             "prewrite" => prewrite(&reader, args)?,
             "spill" => spill(&reader, args)?,
+            "sorted" => sorted(&reader, args)?,
             "back" => back(&reader, args)?,
             "commit" => commit(&reader, args)?,
             "rollback" => rollback(&reader, args)?,
@@ -52,6 +58,7 @@ impl super::Script for Script {
             "dump" => return dump(view.as_ref()),
             _ => return Err(format!("unknown command {name}").into()),
         };
+        txn::dissolve_runs(&reader, &mut batch)?;
         let mut lines: Vec<String> = batch.ops.iter().map(|op| show_op(op.kind.as_ref())).collect();
         local::apply(&self.engine, batch)?;
         lines.push(answer);
@@ -68,12 +75,13 @@ fn keys(args: &mut ArgumentConsumer<'_>) -> Vec<Bytes> {
 /// Runs the script command `prewrite START put.a=1 insert.b=2 delete.c= lock.d= [OPTION…]`. The options are:
 ///
 /// `[primary=] [one_pc=COMMIT_TS] [async=MIN_COMMIT_TS others=KEY,…] [ttl_ms=] [min_commit_ts=] [max_commit_ts=]`
-/// `[exact=VALIDATED_TS] [seen=VERSION] [row_lock=OWNER]`
+/// `[exact=VALIDATED_TS] [seen=VERSION] [row_lock=OWNER] [runs=true]`
 fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         start_ts: next(args, "start_ts")?,
         primary: key::<String>(args, "primary")?.into(),
         ttl_ms: key(args, "ttl_ms")?,
+        allows_runs: key(args, "runs")?,
         min_commit_ts: key(args, "min_commit_ts")?,
         max_commit_ts: key(args, "max_commit_ts")?,
         ..PrewriteRequest::default()
@@ -89,14 +97,7 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     request.secondaries = others.split(',').filter(|key| !key.is_empty()).map(|key| key.to_string().into()).collect();
     let (seen_ts, blocked_by): (u64, u64) = (key(args, "seen")?, key(args, "row_lock")?);
     while let Some((change, value)) = args.next_key() {
-        let (kind, user_key) = change.split_once('.').ok_or("a change is kind.key=value")?;
-        let kind = match kind {
-            "put" => MutationKind::Put,
-            "insert" => MutationKind::Insert,
-            "delete" => MutationKind::Delete,
-            "lock" => MutationKind::Lock,
-            _ => return Err(format!("unknown kind of change {kind}").into()),
-        };
+        let (kind, user_key) = parse_change(change)?;
         let (user_key, value) = (Bytes::from(user_key.to_string()), Bytes::from(value.to_string()));
         request.mutations.push(Mutation { kind: kind as i32, key: user_key, value, seen_ts, ..Default::default() });
     }
@@ -123,26 +124,20 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 }
 
 /// Runs the script command `spill NUMBER START put.a=VALUE_GENERATION … [primary=] [ttl_ms=] [marks=GENERATION,…]`,
-/// which stores one batch of a large transaction's writes as locks.
+/// which stores one batch of a large transaction's writes as locks. With `runs=true` it may pack them.
 fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let mut request = PrewriteRequest {
         spill: next(args, "number")?,
         start_ts: next(args, "start_ts")?,
         primary: key::<String>(args, "primary")?.into(),
         ttl_ms: key(args, "ttl_ms")?,
+        allows_runs: key(args, "runs")?,
         ..PrewriteRequest::default()
     };
     let marks: String = key(args, "marks")?;
     request.marks = marks.split(',').filter(|mark| !mark.is_empty()).map(str::parse).collect::<Result<_, _>>()?;
     while let Some((change, value)) = args.next_key() {
-        let (kind, user_key) = change.split_once('.').ok_or("a change is kind.key=value")?;
-        let kind = match kind {
-            "put" => MutationKind::Put,
-            "insert" => MutationKind::Insert,
-            "delete" => MutationKind::Delete,
-            "lock" => MutationKind::Lock,
-            _ => return Err(format!("unknown kind of change {kind}").into()),
-        };
+        let (kind, user_key) = parse_change(change)?;
         let (value, generation) = value.split_once('_').ok_or("a value is value_generation")?;
         let (user_key, value) = (Bytes::from(user_key.to_string()), Bytes::from(value.to_string()));
         let generation = generation.parse()?;
@@ -153,6 +148,39 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     }
     let (batch, response) = txn::spill(reader, &request, &|_| None)?;
     Ok((batch, response.errors.first().map_or_else(|| "spilled".into(), show_error)))
+}
+
+/// Parses `kind.key`.
+fn parse_change(change: &str) -> Result<(MutationKind, &str), Box<dyn std::error::Error>> {
+    let (kind, user_key) = change.split_once('.').ok_or("a change is kind.key=value")?;
+    let kind = match kind {
+        "put" => MutationKind::Put,
+        "insert" => MutationKind::Insert,
+        "delete" => MutationKind::Delete,
+        "lock" => MutationKind::Lock,
+        _ => return Err(format!("unknown kind of change {kind}").into()),
+    };
+    Ok((kind, user_key))
+}
+
+/// Runs the script command `sorted NUMBER START put.a=1 … primary= [generation=] [running=START] [row_lock=KEY]`, which
+/// stores sorted writes whose keys were read at START.
+fn sorted(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
+    let (spill, start_ts) = (next(args, "number")?, next(args, "start_ts")?);
+    let (primary, locked_row): (String, String) = (key(args, "primary")?, key(args, "row_lock")?);
+    let request = PrewriteRequest { spill, start_ts, primary: primary.into(), ..Default::default() };
+    let (generation, running_txns) = (key(args, "generation")?, vec![key(args, "running")?]);
+    let writes = SortedWrites { seen_ts: start_ts, generation, running_txns, ..Default::default() };
+    let mut rows = crate::SortedRunBuilder::default();
+    while let Some((change, value)) = args.next_key() {
+        let (kind, user_key) = parse_change(change)?;
+        rows.push(user_key.as_bytes(), SortedWrite { kind, tag: 0, value: value.as_bytes() }.encode(&mut Vec::new()));
+    }
+    let rows = rows.sort()?;
+    let (batch, response) = txn::write_sorted(reader, &request, (&writes, &rows), &|key, _| text(key) == locked_row)?;
+    let skipped_rows = response.skipped.iter().filter_map(|at| rows.rows().nth(*at as usize));
+    let answer = format!("skipped [{}]", Vec::from_iter(skipped_rows.map(|(key, _)| text(key))).join(" "));
+    Ok((batch, response.errors.first().map_or(answer, show_error)))
 }
 
 /// Runs the script command `back NUMBER START KEEP KEY…`, a rollback to a savepoint for a large transaction. It undoes
@@ -320,7 +348,7 @@ fn dump(view: &dyn Snapshot) -> Outcome {
         let mut cursor = view.cursor(cf, b"", b"");
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
-            lines.push(format!("{} {}", show_key(cf, cursor.key()), show_record(cf, cursor.value())));
+            lines.push(show_pair(cf, cursor.key(), cursor.value()));
             is_valid = cursor.next()?;
         }
     }
@@ -329,7 +357,14 @@ fn dump(view: &dyn Snapshot) -> Outcome {
 
 fn show_op(op: Option<&op::Kind>) -> String {
     match op {
-        Some(op::Kind::Put(p)) => format!("put {} {}", show_key(p.cf(), &p.key), show_record(p.cf(), &p.value)),
+        Some(op::Kind::Put(p)) => format!("put {}", show_pair(p.cf(), &p.key, &p.value)),
+        Some(op::Kind::Unpack(u)) => {
+            let target = show_key(Cf::Data, &[b"*", &u.key_suffix[..]].concat());
+            format!("unpack {} from byte {} to {target}", show_key(Cf::Lock, &u.key), u.offset)
+        }
+        Some(op::Kind::DissolveRun(t)) => {
+            format!("dissolve {} without {}", show_key(Cf::Lock, &t.key), text(&t.omitted_keys.join(&b' ')))
+        }
         Some(op::Kind::Delete(d)) => format!("delete {}", show_key(d.cf(), &d.key)),
         Some(op::Kind::Move(m)) => {
             let prefix = show_record(m.to_cf(), &m.prefix);
@@ -344,7 +379,28 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Shows a record with its key. Each entry of a run gets a line of its own.
+fn show_pair(cf: Cf, key: &[u8], record: &[u8]) -> String {
+    let Some(run) = Run::parse(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(record)) else {
+        return format!("{} {}", show_key(cf, key), show_record(cf, record));
+    };
+    let (mut lines, mut lock) = (vec![show_key(cf, key)], Vec::new());
+    for (at, entry_key) in run.keys().enumerate() {
+        run.value_into(at, &mut lock);
+        lines.push(format!("  {} {}", text(&entry_key), show_record(cf, &lock)));
+    }
+    lines.join("\n")
+}
+
 fn show_key(cf: Cf, key: &[u8]) -> String {
+    if let Some((last_key, id)) = key.split_last_chunk::<{ run::ID_LEN }>().filter(|_| cf == Cf::Lock) {
+        return format!(
+            "run ..{} of {} part {}",
+            text(last_key),
+            txn::runs::owner(key).0,
+            u128::from_be_bytes(*id) as u64
+        );
+    }
     let name = if cf == Cf::Lock { "lock" } else { "data" };
     // The scripts' keys are shorter than a timestamp, so a longer key must have a timestamp suffix.
     match codec::split_versioned(key) {

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, keyspace::PREFIX_LEN};
-use raftstore::{Instant, engine::WriteOp};
+use raftstore::{
+    Instant,
+    engine::{WriteOp, run::Run},
+};
 
 use super::MAX_OVERLAY;
 use crate::{codec, mvcc::lock};
@@ -125,6 +128,7 @@ impl<G> GraphCache<G> {
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, _) => self.mark_changed(&key[..key.len().saturating_sub(codec::TS_LEN)]),
+                _ if let Some(run) = Run::written_by(op) => run.keys().for_each(|key| self.mark_changed(&key)),
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.mark_changed(key),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));

@@ -31,7 +31,9 @@ use proto::{
 };
 use raftstore::{
     Instant, MonotonicClock, ProposeError, RegionSnapshot, ReplicaStatus, ReplicaView, Target,
-    engine::{Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine},
+    engine::{
+        Cf, Engine, EngineError, Observer, Snapshot, SortedRecords, WriteBatch, WriteOp, memory::MemoryEngine, run::Run,
+    },
 };
 
 use crate::{
@@ -62,6 +64,7 @@ pub struct LocalKv {
     /// The kv service that answers the client.
     pub service: Service,
     store: Arc<LocalStore>,
+    rpc: Arc<LocalRpc>,
 }
 
 impl LocalKv {
@@ -116,10 +119,15 @@ impl LocalKv {
             proposal_count: AtomicU64::new(0),
         });
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
-        let rpc = Arc::new(LocalRpc { service: service.clone() });
-        let client = Client::with_config(rpc, pd.clone(), clock.clone(), spawn.clone(), config);
+        let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_requests: AtomicU64::new(0) });
+        let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
         service.serve_client(&client, false);
-        LocalKv { client, pd, clock, spawn, service, store }
+        LocalKv { client, pd, clock, spawn, service, store, rpc }
+    }
+
+    /// Returns the number of requests with sorted writes that the client has sent.
+    pub fn sorted_requests(&self) -> u64 {
+        self.rpc.sorted_requests.load(Ordering::SeqCst)
     }
 
     /// Makes the store refuse every `proposals`-th Raft proposal, as it would after a region split. Zero turns this
@@ -192,7 +200,13 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
             }
             Some(Kind::Ingest(ingest)) => {
                 engine.ingest_file(ingest.cf(), ingest.file.clone())?;
-                engine.observer().ingested(&ingest.range());
+                engine.observer().ingested(&ingest);
+            }
+            Some(Kind::Unpack(unpack)) => {
+                ops.extend(Run::read(&*view, &unpack.key)?.iter().flat_map(|run| run.unpack(&unpack)))
+            }
+            Some(Kind::DissolveRun(op)) => {
+                ops.extend(Run::read(&*view, &op.key)?.iter().flat_map(|run| run.dissolve(&op.omitted_keys)))
             }
             // Skip consistency checks: there are no other replicas to compare with.
             Some(Kind::Mark(_)) => {}
@@ -305,6 +319,7 @@ impl RegionStore for LocalStore {
 
 struct LocalRpc {
     service: Service,
+    sorted_requests: AtomicU64,
 }
 
 #[async_trait]
@@ -312,6 +327,9 @@ impl Rpc for LocalRpc {
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if store != STORE {
             return Err(RpcError::Unreachable(store, "there is one store only".into()));
+        }
+        if let Some(proto::wire::kv_request::Body::Prewrite(prewrite)) = &request.body {
+            self.sorted_requests.fetch_add(u64::from(prewrite.sorted.is_some()), Ordering::SeqCst);
         }
         Ok(self.service.call(request).await)
     }
@@ -587,6 +605,8 @@ mod order;
 mod read_leases;
 #[cfg(test)]
 mod row_locks;
+#[cfg(test)]
+mod runs;
 #[cfg(test)]
 mod sequence;
 #[cfg(test)]

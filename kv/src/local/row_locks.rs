@@ -307,7 +307,7 @@ async fn proving_row_locks_before_the_commit_timestamp_is_found() {
 async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     let local = start_store();
     let config = ClientConfig { lock_ttl: Duration::from_millis(60), ..ClientConfig::default() };
-    let rpc = Arc::new(LocalRpc { service: local.service.clone() });
+    let rpc = local.rpc.clone();
     let (pd, clock, spawn) = (local.pd.clone(), local.clock.clone(), local.spawn.clone());
     let client = Client::with_config(rpc, pd, clock, spawn, config);
     write(&client, &[("a", "1"), ("e", "2")]).await;

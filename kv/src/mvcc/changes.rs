@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
+use raftstore::engine::run::lock_cursor;
 
 use crate::codec;
 
@@ -34,7 +35,7 @@ impl Reader<'_> {
         ts: Timestamp,
         own_start_ts: Timestamp,
     ) -> Result<Option<LockRecord>, MvccError> {
-        let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
             if !lock::is_rollback(cursor.value())

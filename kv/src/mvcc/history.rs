@@ -10,7 +10,7 @@
 //!
 //! A history must fit into one proposal together with the record's value, so the writer may stop recording early.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 pub use proto::wire::HistoryEntry as Entry;
 use proto::wire::WriteHistory;
@@ -49,7 +49,7 @@ pub(super) fn stored_len(history: &[u8]) -> usize {
 }
 
 /// Appends a history to a record, unless it is empty.
-pub(super) fn put(history: &[u8], out: &mut BytesMut) {
+pub(super) fn put(history: &[u8], out: &mut impl BufMut) {
     if !history.is_empty() {
         out.put_u32(history.len() as u32);
         out.put_slice(history);

@@ -8,6 +8,7 @@
 //!           (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
 //! row end   the same with 20 added, and before the value a row end (see `row_end.rs`)
 //! history   the same with 10 added, and right before the value a write history (see `history.rs`)
+//! in a run  kind 08, or 48 if spilled, and after the primary: spill u64 ‖ generation u64 ‖ the future version record
 //! rollback  01 ‖ 03
 //! ```
 //!
@@ -17,10 +18,10 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{
     Timestamp,
-    wire::{LockRecord, RowEnd},
+    wire::{LockRecord, MutationKind, PrewriteRequest, RowEnd},
 };
 
-use super::{MvccError, history, row_end, spilled::SpillHistory};
+use super::{MvccError, Version, history, row_end, spilled::SpillHistory};
 
 /// The format's version, first byte of every record.
 const FORMAT: u8 = 1;
@@ -29,6 +30,8 @@ const ROLLBACK: u8 = 3;
 const ASYNC: u8 = 0x80;
 /// The flag in the kind byte that marks a spilled lock: one that a large transaction wrote before its commit.
 const SPILLED: u8 = 0x40;
+/// The flag in the kind byte that marks an entry of a run. Its fields up to the generation are those of the whole run.
+const IN_RUN: u8 = 0x08;
 /// Length of the fixed fields before the primary key.
 const HEADER_LEN: usize = 2 + 8 + 8 + 8 + 4;
 
@@ -41,6 +44,16 @@ pub enum WriteKind {
     Delete = 1,
     /// Leaves the key's value unchanged, but conflicts with other transactions like a write.
     Lock = 2,
+}
+
+impl From<MutationKind> for WriteKind {
+    fn from(kind: MutationKind) -> Self {
+        match kind {
+            MutationKind::Put | MutationKind::Insert => WriteKind::Put,
+            MutationKind::Delete => WriteKind::Delete,
+            MutationKind::Lock => WriteKind::Lock,
+        }
+    }
 }
 
 impl WriteKind {
@@ -79,6 +92,8 @@ pub struct Lock {
     pub row_end: Option<Box<RowEnd>>,
     /// The encoded write history; empty if there is none.
     pub history: Bytes,
+    /// Whether the lock was stored in the form that runs have, to which [`Lock::payload_offset`] does not apply.
+    pub is_run_entry: bool,
 }
 
 /// A record of the `lock` column family.
@@ -139,6 +154,11 @@ impl Lock {
         (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled + ended) as u64
     }
 
+    /// Returns the byte offset of the version record, if the lock is encoded as an entry of a run.
+    pub fn version_offset_in_run(&self) -> u32 {
+        version_offset(self.primary.len()) as u32
+    }
+
     /// Converts the lock on `key` to the form that clients receive.
     pub fn to_wire(&self, key: &[u8]) -> LockRecord {
         LockRecord {
@@ -160,6 +180,22 @@ impl Lock {
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now.physical_ms() >= self.start_ts.physical_ms().saturating_add(self.ttl_ms)
     }
+}
+
+fn version_offset(primary_len: usize) -> usize {
+    HEADER_LEN + primary_len + 8 + 8
+}
+
+/// Encodes what the locks of a two-phase prewrite have in common as entries of a run: all fields before the generation.
+pub fn run_header(request: &PrewriteRequest) -> Vec<u8> {
+    let mut out = vec![FORMAT, if request.spill > 0 { IN_RUN | SPILLED } else { IN_RUN }];
+    out.put_u64(request.start_ts);
+    out.put_u64(request.ttl_ms);
+    out.put_u64(request.min_commit_ts.max(Timestamp(request.start_ts).next().0));
+    out.put_u32(request.primary.len() as u32);
+    out.put_slice(&request.primary);
+    out.put_u64(request.spill);
+    out
 }
 
 /// A rollback record, as stored.
@@ -193,6 +229,7 @@ pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
         (header.get_u8(), header.get_u64(), header.get_u64(), header.get_u64());
     let (start_ts, earliest_commit_ts) = (Timestamp(start_ts), Timestamp(start_ts.max(min_commit_ts)));
     let change = PendingChange { start_ts, earliest_commit_ts, is_spilled: kind & SPILLED != 0 };
+    let kind = if kind & IN_RUN == 0 { kind } else { *record.get(version_offset(header.get_u32() as usize) + 1)? };
     (kind & KIND_BITS != WriteKind::Lock as u8).then_some(change)
 }
 
@@ -207,7 +244,12 @@ pub fn decode(key: &[u8], record: &[u8]) -> Result<LockCfRecord, MvccError> {
     if is_rollback(record) {
         return Ok(LockCfRecord::Rollback);
     }
-    decode_lock(record).map(LockCfRecord::Lock).ok_or_else(|| MvccError::corrupt(key, "lock record does not decode"))
+    expect_lock(key, record).map(LockCfRecord::Lock)
+}
+
+/// Like [`decode`], but fails for a rollback record.
+pub fn expect_lock(key: &[u8], record: &[u8]) -> Result<Lock, MvccError> {
+    decode_lock(record).ok_or_else(|| MvccError::corrupt(key, "lock record does not decode"))
 }
 
 fn decode_lock(mut record: &[u8]) -> Option<Lock> {
@@ -216,11 +258,31 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     }
     let kind = record.get_u8();
     let (is_async, is_spilled, has_end) = (kind & ASYNC != 0, kind & SPILLED != 0, kind & row_end::FLAG != 0);
-    let has_history = kind & history::FLAG != 0;
-    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | row_end::FLAG | history::FLAG))?;
+    let (has_history, is_run_entry) = (kind & history::FLAG != 0, kind & IN_RUN != 0);
+    let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | IN_RUN | row_end::FLAG | history::FLAG))?;
     let (start_ts, ttl_ms, min_commit_ts) =
         (Timestamp(record.get_u64()), record.get_u64(), Timestamp(record.get_u64()));
     let primary = take_key(&mut record)?;
+    if is_run_entry {
+        let (spill, generation) = (record.try_get_u64().ok()?, record.try_get_u64().ok()?);
+        let spilled = is_spilled.then_some(SpillHistory { spill, generation, earlier: Vec::new() });
+        let Version { kind, value, history, row_end, .. } = Version::decode(&[], record).ok()?;
+        let ([value, history], row_end, secondaries) =
+            ([value, history].map(Bytes::copy_from_slice), row_end::decode(row_end), None);
+        return Some(Lock {
+            kind,
+            start_ts,
+            ttl_ms,
+            min_commit_ts,
+            primary,
+            value,
+            secondaries,
+            spilled,
+            row_end,
+            history,
+            is_run_entry,
+        });
+    }
     let secondaries = match is_async {
         true => {
             let count = record.try_get_u32().ok()?;
@@ -232,7 +294,19 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
     let history = if has_history { Bytes::copy_from_slice(history::split_off(&mut record)?) } else { Bytes::new() };
     let value = Bytes::copy_from_slice(record);
-    Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end, history })
+    Some(Lock {
+        kind,
+        start_ts,
+        ttl_ms,
+        min_commit_ts,
+        primary,
+        value,
+        secondaries,
+        spilled,
+        row_end,
+        history,
+        is_run_entry,
+    })
 }
 
 fn take_key(record: &mut &[u8]) -> Option<Bytes> {
@@ -281,6 +355,7 @@ mod tests {
                 spilled,
                 row_end: end.map(|(moved, key, generation)| Box::new(RowEnd { moved, new_key: key.into(), generation })),
                 history: history.into(),
+                is_run_entry: false,
             };
             let record = lock.encode();
             let moved = [&version::header_of(&lock)[..], &record[lock.payload_offset() as usize..]].concat();

@@ -7,7 +7,11 @@ use proto::{
     Cf, KeyRange, Timestamp,
     wire::{LockRecord, RowEnd},
 };
-use raftstore::engine::Snapshot;
+use raftstore::engine::{
+    Snapshot,
+    run::{Run, RunIndex, RunLookup, lock_cursor},
+};
+use smallvec::SmallVec;
 
 use crate::codec;
 
@@ -85,25 +89,72 @@ pub struct LatestState {
 /// because it can use the engine's Bloom filters.
 const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 
+/// A request with at least this many keys reads their locks with one cursor. For fewer it does not pay, because the
+/// cursor steps over the tombstones of all recent locks between them.
+const MANY_LOCKS: usize = if cfg!(test) { 3 } else { 512 };
+
 /// Reads keys of one snapshot.
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
     version_cursor: Option<RefCell<VersionCursor<'a>>>,
+    single_lock_cursor: Option<RefCell<VersionCursor<'a>>>,
+    run_lookup: RefCell<RunLookup<'a>>,
+    /// No key of the request has a version above this timestamp, if it is known.
+    max_commit_ts: Option<Timestamp>,
     latest_states: Vec<(Bytes, LatestState)>,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader over an engine snapshot.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
-        Reader { snapshot, version_cursor: None, latest_states: Vec::new() }
+        Reader {
+            snapshot,
+            version_cursor: None,
+            single_lock_cursor: None,
+            run_lookup: RunLookup::new(snapshot).into(),
+            max_commit_ts: None,
+            latest_states: Vec::new(),
+        }
     }
 
     /// Creates a reader that is optimized for `keys`. Any key can be read, but many keys are read fastest in ascending
     /// order.
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
-        let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
-        let along = ends.map(|(first, last)| RefCell::new(VersionCursor::new(snapshot, first, last)));
-        Reader { version_cursor: along, ..Reader::new(snapshot) }
+        let cursor = |cf, min_keys| {
+            let (first, last) =
+                keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= min_keys && first < last)?;
+            Some(RefCell::new(VersionCursor::new(snapshot, cf, first, last)))
+        };
+        Reader {
+            version_cursor: cursor(Cf::Data, MANY_KEYS),
+            single_lock_cursor: cursor(Cf::Lock, MANY_LOCKS),
+            ..Reader::new(snapshot)
+        }
+    }
+
+    /// Tells the reader that no key of the request has a version above `max_commit_ts`.
+    pub fn with_max_commit_ts(self, max_commit_ts: Option<Timestamp>) -> Self {
+        Reader { max_commit_ts, ..self }
+    }
+
+    /// Returns whether it is known, without a look-up, that no key of the request has a version above `ts`.
+    pub fn has_no_commit_after(&self, ts: Timestamp) -> bool {
+        self.max_commit_ts.is_some_and(|max_commit_ts| max_commit_ts <= ts)
+    }
+
+    /// Returns the bounds of the snapshot's run locks.
+    pub fn runs(&self) -> &'a RunIndex {
+        self.snapshot.runs()
+    }
+
+    /// Returns the run that is stored under `run_key`.
+    pub fn run(&self, run_key: &Bytes) -> Result<Option<Run>, MvccError> {
+        Ok(Run::read(self.snapshot, run_key)?)
+    }
+
+    /// Returns the key of the run that locks `key`, if any.
+    pub fn run_key_of(&self, key: &[u8]) -> Result<Option<Bytes>, MvccError> {
+        Ok(self.run_lookup.borrow_mut().find(key)?.map(|(run, _)| run.key.clone()))
     }
 
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
@@ -124,11 +175,18 @@ impl<'a> Reader<'a> {
         if self.cached_state(key).is_some() {
             return Ok(None);
         }
-        let Some(record) = self.snapshot.get(Cf::Lock, key)? else { return Ok(None) };
-        match lock::decode(key, &record)? {
-            LockCfRecord::Lock(lock) => Ok(Some(lock)),
-            LockCfRecord::Rollback => Err(MvccError::corrupt(key, "a rollback record stands where a lock should")),
+        if let Some((run, entry)) = self.run_lookup.borrow_mut().find(key)? {
+            let mut record = Vec::new();
+            run.value_into(entry, &mut record);
+            return lock::expect_lock(key, &record).map(Some);
         }
+        let lock = match self.single_lock_cursor.as_ref().map(RefCell::borrow_mut).filter(|cursor| cursor.covers(key)) {
+            Some(mut cursor) => {
+                cursor.seek(key)?.filter(|(at, _)| *at == key).map(|(_, record)| lock::expect_lock(key, record))
+            }
+            None => self.snapshot.get(Cf::Lock, key)?.map(|record| lock::expect_lock(key, &record)),
+        };
+        lock.transpose()
     }
 
     /// Returns whether the key has a rollback record of transaction `start_ts`.
@@ -258,26 +316,6 @@ impl<'a> Reader<'a> {
         Ok(found)
     }
 
-    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. The result may be incomplete,
-    /// because at most `MAX_VISITED` lock records are examined.
-    pub fn locks_of(&self, start_ts: Timestamp, range: &KeyRange, limit: usize) -> Result<Vec<Bytes>, MvccError> {
-        /// Maximum number of lock records examined. Bounds the search where other transactions have many locks.
-        const MAX_VISITED: usize = 4096;
-        let mut keys = Vec::new();
-        let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut is_valid = cursor.seek_to_first()?;
-        for _ in 0..MAX_VISITED {
-            if !is_valid || keys.len() >= limit {
-                break;
-            }
-            if lock::start_ts_of(cursor.value()) == Some(start_ts) {
-                keys.push(Bytes::copy_from_slice(cursor.key()));
-            }
-            is_valid = cursor.next()?;
-        }
-        Ok(keys)
-    }
-
     /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Examines at most `visit` lock
     /// records. Also returns the key to resume at, if it stopped early.
     pub fn own_locks(
@@ -288,7 +326,7 @@ impl<'a> Reader<'a> {
         visit: usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), MvccError> {
         let mut keys = Vec::new();
-        let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         let mut visited = 0;
         while is_valid && visited < visit && keys.len() < limit {
@@ -310,7 +348,7 @@ impl<'a> Reader<'a> {
         is_wanted: impl Fn(&Lock) -> bool,
     ) -> Result<(Vec<LockRecord>, Option<Bytes>), MvccError> {
         let mut locks = Vec::new();
-        let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
         for _ in 0..visit {
             if !is_valid {
@@ -334,10 +372,14 @@ impl<'a> Reader<'a> {
         to: Timestamp,
         mut visit: impl FnMut(Timestamp, Version<'_>) -> bool,
     ) -> Result<(), MvccError> {
-        let lower = codec::versioned(key, from);
+        let engine_key = |ts: Timestamp| {
+            let mut engine_key = SmallVec::<[u8; 128]>::from_slice(key);
+            engine_key.extend_from_slice(&(!ts.0).to_be_bytes());
+            engine_key
+        };
+        let lower = engine_key(from);
         // The exclusive upper bound: the engine key right after the version at `to`.
-        let mut upper = Vec::with_capacity(key.len() + codec::TS_LEN + 1);
-        codec::versioned_into(&mut upper, key, to);
+        let mut upper = engine_key(to);
         upper.push(0);
         // Visits one record, and returns whether to continue.
         let mut record = |engine_key: &[u8], value: &[u8]| {
@@ -355,11 +397,11 @@ impl<'a> Reader<'a> {
             }
             return Ok(());
         };
-        let mut target = Vec::from(lower);
+        let mut target = lower;
         while let Some((engine_key, value)) = along.seek(&target)?.filter(|(engine_key, _)| **engine_key < *upper)
             && record(engine_key, value)?
         {
-            engine_key.clone_into(&mut target);
+            target = SmallVec::from_slice(engine_key);
             target.push(0);
         }
         Ok(())

@@ -8,7 +8,7 @@
 //! A row end does the work of PostgreSQL's `t_ctid`: a transaction that has waited for a row's lock finds the row under
 //! its new key, and does not mistake another row under the old key for it.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use proto::wire::RowEnd;
 
 /// The flag in a record's kind byte that says it has a `RowEnd`: a note that the key's row was deleted or moved.
@@ -18,7 +18,7 @@ pub(super) fn encoded_len(end: &RowEnd) -> usize {
     1 + 8 + 4 + end.new_key.len()
 }
 
-pub(super) fn encode(end: &RowEnd, out: &mut BytesMut) {
+pub(super) fn encode(end: &RowEnd, out: &mut impl BufMut) {
     out.put_u8(u8::from(end.moved));
     out.put_u64(end.generation);
     out.put_u32(end.new_key.len() as u32);

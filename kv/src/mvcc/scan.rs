@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
-use raftstore::engine::{Cursor, Snapshot};
+use raftstore::engine::{Cursor, Snapshot, run::lock_cursor};
 
 use crate::codec;
 
@@ -487,7 +487,7 @@ impl<'a> LockScanner<'a> {
         spec: ScanSpec,
         seen: &'a BypassedLocks,
     ) -> Result<Self, MvccError> {
-        let cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        let cursor = lock_cursor(snapshot, &range.start, &range.end);
         let mut locks = LockScanner { cursor, spec, bypassed_locks: seen, is_valid: false, visited_records: 0 };
         locks.seek_to_start()?;
         Ok(locks)
@@ -495,7 +495,7 @@ impl<'a> LockScanner<'a> {
 
     /// Moves the lock scanner to `range`, the key range of the scan's next batch of rows.
     fn seek_range(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), MvccError> {
-        self.cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        self.cursor = lock_cursor(snapshot, &range.start, &range.end);
         self.seek_to_start()
     }
 
@@ -583,6 +583,10 @@ mod tests {
     }
 
     impl Snapshot for RecordingSnapshot {
+        fn runs(&self) -> &raftstore::engine::run::RunIndex {
+            self.inner.runs()
+        }
+
         fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
             self.inner.get(cf, key)
         }

@@ -189,6 +189,7 @@ mod tests {
             primary: Bytes::from_static(b"a"),
             value: Bytes::new(),
             secondaries: None,
+            is_run_entry: false,
             row_end: None,
             history: Bytes::new(),
             spilled: Some(spilled),

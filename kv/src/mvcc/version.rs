@@ -7,7 +7,7 @@
 //! history   the same with 10 added to the kind, and right before the value a write history (see `history.rs`)
 //! ```
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use proto::{Timestamp, wire::RowEnd};
 
 use super::{
@@ -32,7 +32,7 @@ pub struct Version<'a> {
     /// The encoded write history; empty if there is none.
     pub history: &'a [u8],
     /// The encoded `RowEnd`, which tells how the key's previous row was deleted or moved; empty if there is none.
-    row_end: &'a [u8],
+    pub(super) row_end: &'a [u8],
 }
 
 impl<'a> Version<'a> {
@@ -65,27 +65,41 @@ pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
 
 /// Encodes a version record. `history` is empty if it has none.
 pub fn full_record(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, history: &[u8], value: &[u8]) -> Bytes {
-    let mut out =
-        header(kind as u8 | history::flag(history), start_ts, end, history::stored_len(history) + value.len());
-    history::put(history, &mut out);
+    let len = HEADER_LEN + end.map_or(0, row_end::encoded_len) + history::stored_len(history) + value.len();
+    let mut out = Vec::with_capacity(len);
+    put_record(kind, start_ts, end, history, value, &mut out);
+    out.into()
+}
+
+/// Appends what [`full_record`] returns to `out`.
+#[inline]
+pub fn put_record(
+    kind: WriteKind,
+    start_ts: Timestamp,
+    end: Option<&RowEnd>,
+    history: &[u8],
+    value: &[u8],
+    out: &mut Vec<u8>,
+) {
+    put_header(kind as u8 | history::flag(history), start_ts, end, out);
+    history::put(history, out);
     out.put_slice(value);
-    out.freeze()
 }
 
 /// Encodes the start of a lock's version. A commit appends the lock's bytes from [`Lock::payload_offset`] on.
 pub fn header_of(lock: &Lock) -> Bytes {
-    header(lock.kind as u8 | history::flag(&lock.history), lock.start_ts, lock.row_end.as_deref(), 0).freeze()
+    let mut out = Vec::with_capacity(HEADER_LEN);
+    put_header(lock.kind as u8 | history::flag(&lock.history), lock.start_ts, lock.row_end.as_deref(), &mut out);
+    out.into()
 }
 
-/// Encodes the fields before the history, with room for `more` bytes.
-fn header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, more: usize) -> BytesMut {
-    let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + more);
+/// Appends the fields before the history.
+fn put_header(kind: u8, start_ts: Timestamp, end: Option<&RowEnd>, out: &mut Vec<u8>) {
     out.put_slice(&[FORMAT, kind | end.map_or(0, |_| row_end::FLAG)]);
     out.put_u64(start_ts.0);
     if let Some(end) = end {
-        row_end::encode(end, &mut out);
+        row_end::encode(end, out);
     }
-    out
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads the versions of many keys through one engine cursor. It only reads an engine snapshot.
+//! Reads the versions or locks of many keys through one engine cursor. It only reads an engine snapshot.
 //!
 //! Opening a cursor costs as much as a seek, and a seek as much as several `next` calls. If the keys are requested in
 //! order and lie close together, a few `next` calls reach each of them.
@@ -32,10 +32,10 @@ pub(super) struct VersionCursor<'a> {
 
 impl<'a> VersionCursor<'a> {
     /// Opens a cursor for the user keys from `first` to `last`.
-    pub(super) fn new(snapshot: &'a dyn Snapshot, first: &[u8], last: &[u8]) -> Self {
+    pub(super) fn new(snapshot: &'a dyn Snapshot, cf: Cf, first: &[u8], last: &[u8]) -> Self {
         let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
         VersionCursor {
-            cursor: snapshot.cursor(Cf::Data, &range.start, &range.end),
+            cursor: snapshot.cursor(cf, &range.start, &range.end),
             range,
             is_valid: false,
             last_seek_key: None,

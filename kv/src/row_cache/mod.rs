@@ -39,7 +39,7 @@ use std::{
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp};
-use raftstore::engine::WriteOp;
+use raftstore::engine::{WriteOp, run::Run};
 use smallvec::SmallVec;
 
 pub use segment::Segment;
@@ -336,6 +336,12 @@ impl RowCache {
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
                     self.on_write(key, |segment| segment.survives_gc_of(key, ts));
+                }
+                // The end of a run does not name its keys, so their segments are dropped instead of marked.
+                _ if let Some(run) = Run::written_by(op) => {
+                    if self.follows(&run.first_key(), &run.key) {
+                        run.keys().for_each(|key| self.on_write(&key, |_| false));
+                    }
                 }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_write(key, |segment| {
                     segment.lock(key);

@@ -205,7 +205,8 @@ impl Segment {
                 };
             }
         }
-        if range.is_empty() {
+        // The end of a run does not name its keys, so a mark of theirs would stay for good.
+        if range.is_empty() || snapshot.runs().depth(&range.start, &range.end) > 0 {
             return Ok(None);
         }
         let (locks, rest) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;

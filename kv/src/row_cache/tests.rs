@@ -66,6 +66,7 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
                 primary,
                 value,
                 secondaries: None,
+                is_run_entry: false,
                 row_end: None,
                 history: Bytes::new(),
                 spilled: None,

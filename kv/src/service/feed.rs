@@ -58,12 +58,18 @@ impl RequestContext<'_> {
     async fn activate_feed_index(&self) -> Result<(), RegionError> {
         let index = &self.inner.caches.feed;
         index.lock().activate(self.inner.clock.now());
-        let token = index.lock().unknown_bounds_token();
-        if let Some(token) = token {
-            let fresh = self.fresh_timestamp().await?;
-            index.lock().set_unknown_bounds(token, fresh);
+        if index.lock().unknown_bounds_token().is_some() {
+            self.bound_unknown_versions().await?;
         }
         Ok(())
+    }
+
+    /// Returns a fresh timestamp from PD, and tells the index of recent writes that no version unknown to it is newer.
+    pub(super) async fn bound_unknown_versions(&self) -> Result<proto::Timestamp, RegionError> {
+        let token = self.inner.caches.feed.lock().unknown_bounds_token();
+        let fresh = self.fresh_timestamp().await?;
+        token.into_iter().for_each(|token| self.inner.caches.feed.lock().set_unknown_bounds(token, fresh));
+        Ok(fresh)
     }
 
     /// Reads the request's region as its leader, which wakes the region if it hibernates.
@@ -74,7 +80,8 @@ impl RequestContext<'_> {
         let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
         self.before_deadline("waiting for a write in flight", self.wait_for_writes(query, &ranges)).await?;
         let locks = self.lock_hints(query, &ranges).await;
-        let snapshot = self.snapshot().await?;
+        let mut snapshot = self.snapshot().await?;
+        self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
         if snapshot.term != term {
             return Err(RegionError::stale_command());
         }
@@ -103,7 +110,8 @@ impl RequestContext<'_> {
             });
         }
         let locks = self.lock_hints(query, &ranges).await;
-        let snapshot = store.engine_snapshot();
+        let mut snapshot = store.engine_snapshot();
+        self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
         // A write in flight also ends when its leader steps down, and the next leader may still commit it.
         led_regions.retain(|led_region| {
             store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))

@@ -178,12 +178,13 @@ impl RequestContext<'_> {
     }
 
     pub(super) async fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
-        let snapshot = match self.read_index {
+        let mut snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,
             None => self.inner.store.past_snapshot(&self.target, at),
         };
-        if snapshot.is_none() {
-            self.inner.follower_reads.behind.fetch_add(1, Ordering::Relaxed);
+        match &mut snapshot {
+            Some(snapshot) => self.inner.planted_bug.hide_locks(Planted::FollowerSkipsRuns, &mut snapshot.engine),
+            None => _ = self.inner.follower_reads.behind.fetch_add(1, Ordering::Relaxed),
         }
         snapshot
     }

@@ -11,7 +11,7 @@ use proto::{
 };
 use raftstore::{ReplicaStatus, Role};
 
-use crate::{Reply, mvcc::Reader};
+use crate::{Reply, mvcc::Reader, planted::Planted};
 
 use super::{RequestContext, read::reply};
 
@@ -28,7 +28,8 @@ impl RequestContext<'_> {
         }
         self.inner.safe_point.raise(safe_point);
         self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point)).await?;
-        let (replicas, engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
+        let (replicas, mut engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
+        self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut engine);
         let older = Reader::new(&*engine)
             .locks_where(&KeyRange::default(), MAX_LOCKS_VISITED, |lock| lock.start_ts < safe_point);
         let (locks, resume) = match older {

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
-use crate::latch::{CommandId, Latches};
+use crate::latch::{CommandId, KeySet, Latches};
+
+/// A command with this many keys takes their latches as one set.
+const BULK_KEYS: usize = if cfg!(test) { 3 } else { 256 };
 
 /// The latches of a store, with the commands that wait for them.
 pub(super) struct LatchTable {
@@ -33,12 +36,20 @@ impl LatchTable {
 
     /// Takes the latches of `keys`, after all commands that requested one of them earlier.
     pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
-        self.queue(|latches, id| latches.acquire(id, keys.iter().map(|key| key.as_ref()))).await
+        let set = (keys.len() >= BULK_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
+        self.queue(move |latches, id| {
+            if set.is_some() {
+                latches.acquire_bulk(id, set)
+            } else {
+                latches.acquire(id, keys.iter().map(|key| &key[..]))
+            }
+        })
+        .await
     }
 
     /// Takes a latch that excludes all other commands, whatever their keys.
     pub(super) async fn take_all(self: &Arc<Self>) -> LatchGuard {
-        self.queue(Latches::acquire_all).await
+        self.queue(|latches, id| latches.acquire_bulk(id, None)).await
     }
 
     /// Returns a range of ids: all commands below it have ended, and those from its end on have not begun.

@@ -73,7 +73,7 @@ impl RequestContext<'_> {
         let file = self.inner.store.sorted_file(&|put| load::records(run, ts, put)).map_err(MvccError::from)?;
         let [first_key, last_key] = ends.map(Bytes::copy_from_slice);
         let mut batch = Batch::default();
-        batch.ingest(Cf::Data, first_key, last_key, file);
+        batch.ingest(Cf::Data, first_key, last_key, file, ts);
         Ok(batch)
     }
 }

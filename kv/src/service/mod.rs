@@ -199,6 +199,7 @@ impl Service {
     /// Injects a deliberate bug, to check that the tests detect it. Panics if the service has already been cloned.
     pub fn plant(mut self, plant: PlantedSlot) -> Self {
         Arc::get_mut(&mut self.inner).expect("the service is not shared yet").planted_bug = plant;
+        self.inner.caches.planted_bug.get_or_init(|| plant);
         self
     }
 
@@ -249,9 +250,7 @@ impl Service {
 
     /// Frees the memory of the graphs, the column blocks and the row cache.
     pub fn drop_caches(&self) {
-        self.inner.caches.graphs.lock().forget(&KeyRange::default());
-        self.inner.caches.blocks.lock().forget(&KeyRange::default());
-        self.inner.caches.rows.write().forget(&KeyRange::default());
+        self.inner.caches.forget(&KeyRange::default());
     }
 
     /// Records the safe point that PD granted in response to a request sent at `requested_at`.

@@ -181,7 +181,8 @@ impl RequestContext<'_> {
             self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point))
                 .await?;
         }
-        let snapshot = self.snapshot().await?;
+        let mut snapshot = self.snapshot().await?;
+        self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut snapshot.engine);
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }

@@ -6,13 +6,16 @@ use proto::{
     KeyRange, Timestamp,
     wire::{
         DropGenerationsRequest, DropGenerationsResponse, Mutation, PrewriteRequest, PrewriteResponse, RegionError,
-        kv_response::Body,
+        ResolveRequest, kv_response::Body,
     },
 };
+use raftstore::RegionSnapshot;
 
 use crate::{
-    Reply,
+    Reply, SortedRun, codec,
+    feed::FeedQuery,
     mvcc::{MvccError, Reader},
+    planted::Planted,
     txn,
 };
 
@@ -28,22 +31,111 @@ const MAX_LOCKS: usize = 1024;
 /// Maximum number of records examined for one request. Bounds the search in a range where other transactions have many
 /// locks.
 const MAX_VISITED: usize = 16_384;
+/// A resolve takes no further run once its runs have this many keys, or this many bytes.
+const UNPACK_SIZE: (usize, usize) = (8192, 512 << 10);
 
 impl RequestContext<'_> {
     /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `stage`.
     pub(super) async fn spill(
         &self,
         request: PrewriteRequest,
+        sorted_rows: SortedRun,
         keys: &[Bytes],
-        stage: LatchedSnapshot,
+        mut stage: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
+        if request.sorted.is_some() {
+            self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut stage.snapshot.engine);
+        }
+        if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
+            self.bound_unknown_versions().await?;
+        }
         let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
-        let blocker = |m: &Mutation| self.inner.row_locks.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let evaluated = txn::spill(&self.latched_reader(&stage.snapshot, keys), &request, &blocker);
+        let blocker = |key: &[u8], kind| self.inner.row_locks.blocker(key, owner, row_lock_of(kind), place);
+        let evaluated = {
+            let reader = self.prewrite_reader(&stage.snapshot, keys, &request);
+            match &request.sorted {
+                Some(writes) => txn::write_sorted(&reader, &request, (writes, &sorted_rows), &|key, kind| {
+                    blocker(key, kind).is_some()
+                }),
+                None => txn::spill(&reader, &request, &|write: &Mutation| blocker(&write.key, write.kind())),
+            }
+        };
         match evaluated {
             Ok((batch, response)) => self.propose_and_release(stage, batch, None, None).await.map(|()| response),
             Err(fault) => Ok(txn::prewrite_failed(fault.into())),
         }
+    }
+
+    /// Returns a reader for the latched `keys` of a prewrite. In a large one, it asks the change feed's index whether
+    /// any version in their range is new enough to conflict. If not, puts and deletes need no look-up.
+    pub(super) fn prewrite_reader<'s>(
+        &self,
+        snapshot: &'s RegionSnapshot,
+        keys: &[Bytes],
+        request: &PrewriteRequest,
+    ) -> Reader<'s> {
+        let (true, [first, .., last]) = (request.allows_runs, keys) else { return self.latched_reader(snapshot, keys) };
+        let seen_ts = request
+            .sorted
+            .as_ref()
+            .map_or_else(|| request.mutations[0].seen_ts.max(request.start_ts), |writes| writes.seen_ts);
+        let (since, range) = (Timestamp(seen_ts), KeyRange::new(first.clone(), codec::behind_versions(last)));
+        let query = FeedQuery {
+            ranges: Default::default(),
+            since,
+            until: Timestamp::MAX,
+            old_values: false,
+            bypassed_txns: Vec::new(),
+        };
+        let hints = self.inner.caches.feed.lock().complete_version_hints(&query);
+        let max_commit_ts = hints.filter(|hints| !hints.may_have_version(&range, &query)).map(|_| since);
+        Reader::for_keys(&*snapshot.engine, keys).with_max_commit_ts(max_commit_ts)
+    }
+
+    /// Adds more of the transaction's locks to a resolve request: those of its `range`, its `neighbours`, or else those
+    /// that share a run with its last key. Runs come first, and whole. Returns the key at which `range` resumes, which
+    /// is empty at its end. The search takes no latches, so the caller must read the locks again under latches.
+    pub(super) async fn add_keys_to_resolve(
+        &self,
+        request: &mut ResolveRequest,
+    ) -> Result<Result<Bytes, MvccError>, RegionError> {
+        let (snapshot, start_ts) = (self.snapshot().await?, Timestamp(request.start_ts));
+        let (reader, region) = (self.reader(&snapshot), &snapshot.region);
+        let (range, limit) = match (request.range.take(), request.keys.last(), request.neighbours as usize) {
+            (Some(range), ..) => (range.into(), MAX_LOCKS),
+            (None, Some(last), 0) => (KeyRange::new(last.clone(), [last, &[0][..]].concat()), 0),
+            (None, Some(last), limit) => (KeyRange::new(last.clone(), region.range.end.clone()), limit.min(MAX_LOCKS)),
+            (None, None, _) => return Ok(Ok(Bytes::new())),
+        };
+        if !region.range.covers(&range) {
+            return Err(RegionError::key_not_in_region(&range.start, region));
+        }
+        let search = || {
+            let (mut keys, mut bytes) = (Vec::new(), 0);
+            // The run of the first key goes first, or it might be dissolved for that key alone.
+            let first_run = reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::owner(run_key) == start_ts);
+            let later_runs = txn::runs::runs_of(&reader, start_ts, &range)
+                .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
+            let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
+            while keys.len() < UNPACK_SIZE.0
+                && bytes < UNPACK_SIZE.1
+                && let Some(run) = runs.next().transpose()?
+            {
+                keys.extend(run.keys().filter(|key| region.range.contains(key)));
+                bytes += run.record.len();
+            }
+            if keys.is_empty() && limit > 0 {
+                reader.own_locks(start_ts, &range, limit, MAX_VISITED)
+            } else {
+                Ok((keys, Some(range.start.clone())))
+            }
+        };
+        Ok(search().map(|(keys, resume_key)| {
+            request.keys.extend(keys);
+            request.keys.sort();
+            request.keys.dedup();
+            resume_key.unwrap_or_default()
+        }))
     }
 
     pub(super) async fn drop_generations(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
@@ -63,7 +155,7 @@ impl RequestContext<'_> {
 
     /// Returns a batch of the keys that a transaction has locked in `range`, and the key to resume at (empty at the
     /// end). The search takes no latches, so the caller must read the locks again under latches.
-    pub(super) async fn scan_txn_locks(
+    async fn scan_txn_locks(
         &self,
         start_ts: Timestamp,
         range: KeyRange,

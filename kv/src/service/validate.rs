@@ -39,7 +39,8 @@ impl RequestContext<'_> {
                 return Ok(refuse(refused));
             }
         }
-        let snapshot = self.snapshot().await?;
+        let mut snapshot = self.snapshot().await?;
+        self.inner.planted_bug.hide_locks(Planted::ValidationSkipsRuns, &mut snapshot.engine);
         for span in &spans {
             if !snapshot.region.range.covers(span) {
                 return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));

@@ -13,7 +13,7 @@ use proto::{
 use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
-    Reply,
+    Reply, SortedRun,
     client::set_covered_check_ts,
     concurrency::{LeadershipPeriod, MemoryLockGuard},
     critical_path::PathMark,
@@ -26,9 +26,6 @@ use super::{
     RequestContext, callers::WriteGuard, check_keys, decided_commits::DecidedCommitGuard, latch_table::LatchGuard,
     lock_table::ReleaseOnApply, locking::lock_scope_of, proposal::Proposal, read::reply, safe_point::PrewriteGuard,
 };
-
-/// Maximum number of locks resolved together, so that their log entry does not delay later entries for long.
-const MAX_NEIGHBOURS: u32 = 4096;
 
 /// A write's latches, and the snapshot taken under them.
 pub(super) struct LatchedSnapshot {
@@ -45,8 +42,12 @@ pub(super) struct LatchedSnapshot {
 impl RequestContext<'_> {
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
-        let bytes =
-            request.mutations.iter().map(|write| write.key.len() + write.value.len() + write.history.len()).sum();
+        let bytes = request
+            .mutations
+            .iter()
+            .map(|write| write.key.len() + write.value.len() + write.history.len())
+            .chain(request.sorted.iter().map(|writes| writes.rows.len()))
+            .sum();
         self.throttle(bytes).await;
         if request.leader_takes_floor {
             self.fetch_min_commit_ts(&mut request).await?;
@@ -63,12 +64,10 @@ impl RequestContext<'_> {
                 (write.is_speculative, write.seen_ts) = (false, u64::MAX);
             }
         }
-        let keys: Vec<Bytes> = request.mutations.iter().map(|m| m.key.clone()).collect();
-        if !keys.is_sorted_by(|a, b| a < b) {
-            let refused =
-                MvccError::corrupt(&request.primary, "the keys of a prewrite are not sorted, or not distinct").into();
-            return Ok(answer(txn::prewrite_failed(refused)));
-        }
+        let (keys, sorted_rows) = match prewrite_keys(&request) {
+            Ok(keys) => keys,
+            Err(fault) => return Ok(answer(txn::prewrite_failed(fault.into()))),
+        };
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
         let stage = LatchedSnapshot {
             prewrite_guard: Some(begun),
@@ -83,7 +82,7 @@ impl RequestContext<'_> {
             return Ok(answer(response));
         }
         if request.spill > 0 {
-            return self.spill(request, &keys, stage).await.map(answer);
+            return self.spill(request, sorted_rows, &keys, stage).await.map(answer);
         }
         if !request.reads.is_empty() && request.try_one_pc {
             return self.validate_and_commit_1pc(request, keys, stage).await.map(answer);
@@ -99,7 +98,8 @@ impl RequestContext<'_> {
         };
         let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
-        let evaluated = txn::prewrite(&self.latched_reader(&stage.snapshot, &keys), &request, mode, &blocker);
+        let evaluated =
+            txn::prewrite(&self.prewrite_reader(&stage.snapshot, &keys, &request), &request, mode, &blocker);
         match evaluated {
             Ok((batch, response)) => {
                 let committed = response.one_pc_commit_ts != 0;
@@ -196,8 +196,8 @@ impl RequestContext<'_> {
         if !concurrency.is_synced(region, leadership) {
             // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
             match self.is_in_grace_period(snapshot) {
-                true => concurrency.raise(self.fresh_timestamp().await?),
-                false => concurrency.sync(region, leadership, self.fresh_timestamp().await?),
+                true => concurrency.raise(self.bound_unknown_versions().await?),
+                false => concurrency.sync(region, leadership, self.bound_unknown_versions().await?),
             }
         }
         Ok(())
@@ -266,37 +266,14 @@ impl RequestContext<'_> {
 
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
-        let mut resume_key = Bytes::new();
-        if let Some(range) = request.range.take() {
-            match self.scan_txn_locks(Timestamp(request.start_ts), range.into()).await? {
-                Ok((keys, resume)) => (request.keys, resume_key) = (keys, resume),
-                Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
-            }
-        }
-        if request.neighbours > 0
-            && let Err(fault) = self.add_neighbours(&mut request).await?
-        {
-            return Ok(reply(Body::Resolve(refuse(fault.into()))));
-        }
+        let resume_key = match self.add_keys_to_resolve(&mut request).await? {
+            Ok(resume_key) => resume_key,
+            Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
+        };
         let ends = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
-    }
-
-    /// Adds the transaction's next locks in key order to a resolve request, so that they are resolved in the same
-    /// batch. The search takes no latches, so the caller must read those locks again under latches.
-    async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), MvccError>, RegionError> {
-        let Some(last) = request.keys.last() else { return Ok(Ok(())) };
-        let snapshot = self.snapshot().await?;
-        let limit = request.neighbours.min(MAX_NEIGHBOURS) as usize;
-        let range = KeyRange::new(last.clone(), snapshot.region.range.end.clone());
-        Ok(self.reader(&snapshot).locks_of(Timestamp(request.start_ts), &range, limit).map(|found| {
-            let key_count = request.keys.len();
-            request.keys.extend(found);
-            request.keys[key_count - 1..].sort_unstable();
-            request.keys.dedup();
-        }))
     }
 
     pub(super) async fn heartbeat(&self, request: HeartbeatTxnRequest) -> Result<Reply, RegionError> {
@@ -376,13 +353,17 @@ impl RequestContext<'_> {
     pub(super) async fn propose_and_release(
         &self,
         stage: LatchedSnapshot,
-        batch: Batch,
+        mut batch: Batch,
         published: Option<MemoryLockGuard>,
         freed: Option<ReleaseOnApply>,
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
             return Ok(());
         }
+        txn::dissolve_runs(&self.reader(&stage.snapshot), &mut batch).map_err(|fault| {
+            self.inner.store.read_failed(self.target.region);
+            RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS)
+        })?;
         let LatchedSnapshot {
             latch_guard: turn,
             snapshot,
@@ -428,6 +409,20 @@ impl RequestContext<'_> {
             Err(late) => Err(RegionError::outcome_unknown(late.message)),
         }
     }
+}
+
+/// Returns the ascending keys of a prewrite, and the rows of its sorted writes.
+fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), MvccError> {
+    let refuse = |reason| MvccError::corrupt(&request.primary, reason);
+    let Some(writes) = &request.sorted else {
+        let keys = Vec::from_iter(request.mutations.iter().map(|mutation| mutation.key.clone()));
+        return check_order(&keys).map(|()| (keys, SortedRun::default()));
+    };
+    if request.spill == 0 || !request.mutations.is_empty() {
+        return Err(refuse("sorted writes are not a spill of their own"));
+    }
+    let rows = SortedRun::parse(writes.rows.clone()).map_err(refuse)?;
+    Ok((rows.rows().map(|(key, _)| rows.bytes().slice_ref(key)).collect(), rows))
 }
 
 /// Returns the row lock mode that a write of this kind counts as, when it is checked against others' row locks.

@@ -7,7 +7,7 @@ use proto::{
 
 use crate::mvcc::{MvccError, Reader};
 
-use super::{commit_lock, key_error};
+use super::{commit_lock, key_error, runs::end_whole_runs};
 
 /// Returns the batch that turns the transaction's locks into versions. Keys that are already committed, by any client,
 /// count as a success.
@@ -16,7 +16,7 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
     let mut batch = Batch::default();
     let mut committed_at = commit_ts;
     let refuse = |kind| Ok((Batch::default(), CommitResponse { error: Some(key_error(kind)), commit_ts: 0 }));
-    for key in &request.keys {
+    for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else {
             if let Some(before) = reader.commit_of(key, start_ts)? {
                 committed_at = before;

@@ -32,6 +32,8 @@ pub mod load;
 pub(crate) mod prewrite;
 pub(crate) mod resolve;
 pub(crate) mod rollback;
+pub(crate) mod runs;
+pub(crate) mod sorted_writes;
 pub(crate) mod spill;
 pub(crate) mod validate;
 
@@ -42,6 +44,8 @@ pub use heartbeat::heartbeat;
 pub use prewrite::{PrewriteMode, RowBlocker, prewrite, prewrite_failed, prewrite_too_old};
 pub use resolve::resolve;
 pub use rollback::rollback;
+pub use runs::dissolve_runs;
+pub use sorted_writes::write_sorted;
 pub use spill::{drop_generations, spill};
 pub use validate::{Validity, reads_hold, validate};
 
@@ -69,7 +73,7 @@ const SHORT_VALUE_BYTES: usize = 512;
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
     let version_key = codec::versioned(key, commit_ts);
     let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
-    if is_long || (lock.kind == WriteKind::Put && keys < INLINE_VALUES_FROM_KEYS) {
+    if (is_long || (lock.kind == WriteKind::Put && keys < INLINE_VALUES_FROM_KEYS)) && !lock.is_run_entry {
         let header = version::header_of(lock);
         batch.move_value((Cf::Lock, key.clone()), lock.payload_offset(), (Cf::Data, version_key), header);
     } else {

@@ -18,7 +18,7 @@ use crate::{
     mvcc::{Lock, MvccError, Reader, WriteKind, version::full_record},
 };
 
-use super::key_error;
+use super::{key_error, runs::RunPacker};
 
 /// The kind of records that a prewrite writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub fn prewrite(
         let fenced = CommitFenced { max_commit_ts: request.max_commit_ts, needed_commit_ts: at_least.0 };
         return Ok((Batch::default(), error_response(Kind::CommitFenced(fenced))));
     }
-    let mut batch = Batch::default();
+    let (mut batch, mut packer) = (Batch::default(), RunPacker::new(request));
     // Locks from an earlier attempt keep their `min_commit_ts`, because other clients may already have relied on it.
     let new = OwnLock { min_commit_ts: at_least, is_async_commit: matches!(mode, PrewriteMode::Async(_)) };
     let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
@@ -96,10 +96,13 @@ pub fn prewrite(
         let effective_lock = own_lock.unwrap_or(new);
         min_commit_ts = min_commit_ts.max(effective_lock.min_commit_ts);
         decided &= effective_lock.is_async_commit;
-        if own_lock.is_none() {
+        if own_lock.is_none() && mode == PrewriteMode::Locks && request.allows_runs {
+            packer.push(&mutation.key, mutation.into());
+        } else if own_lock.is_none() {
             write(&mut batch, request, mutation, mode, at_least);
         }
     }
+    packer.finish(reader, &mut batch)?;
     let response = match mode {
         PrewriteMode::OnePc(commit_ts) => committed_response(commit_ts),
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
@@ -164,6 +167,10 @@ pub(super) fn prewrite_conflict(
     if let Some(owner) = row_blocker(mutation) {
         return Ok(Some(PrewriteConflict::Error(Kind::RowLocked(RowLocked { key: key.clone(), owner: owner.0 }))));
     }
+    let seen_ts = if mutation.seen_ts == 0 { start_ts } else { Timestamp(mutation.seen_ts) };
+    if reader.has_no_commit_after(seen_ts) && mutation.kind() != MutationKind::Insert && !mutation.is_speculative {
+        return Ok(None);
+    }
     let newest = reader.newest(key)?;
     let conflict = |(other_start_ts, commit_ts): (Timestamp, Timestamp)| {
         let (conflict_start_ts, conflict_commit_ts) = (other_start_ts.0, commit_ts.0);
@@ -187,7 +194,7 @@ pub(super) fn prewrite_conflict(
             return Ok(Some(PrewriteConflict::Error(Kind::AlreadyExists(AlreadyExists { key: key.clone() }))));
         }
     }
-    let seen_ts = if mutation.seen_ts == 0 { start_ts } else { Timestamp(mutation.seen_ts) };
+
     if newest.commit_ts > seen_ts { conflict((newest.start_ts, newest.commit_ts)) } else { Ok(None) }
 }
 
@@ -198,11 +205,7 @@ fn write(
     mode: PrewriteMode,
     min_commit_ts: Timestamp,
 ) {
-    let (kind, value) = match mutation.kind() {
-        MutationKind::Put | MutationKind::Insert => (WriteKind::Put, mutation.value.clone()),
-        MutationKind::Delete => (WriteKind::Delete, Bytes::new()),
-        MutationKind::Lock => (WriteKind::Lock, Bytes::new()),
-    };
+    let (kind, value) = kind_and_value(mutation);
     let start_ts = Timestamp(request.start_ts);
     match mode {
         PrewriteMode::OnePc(commit_ts) => {
@@ -216,11 +219,27 @@ fn write(
                 false => Vec::new(),
             });
             let (spilled, row_end, history) = (None, mutation.row_end.clone(), mutation.history.clone());
-            let lock =
-                Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end, history };
+            let lock = Lock {
+                kind,
+                start_ts,
+                ttl_ms,
+                min_commit_ts,
+                primary,
+                value,
+                secondaries,
+                is_run_entry: false,
+                spilled,
+                row_end,
+                history,
+            };
             batch.put(Cf::Lock, mutation.key.clone(), lock.encode());
         }
     }
+}
+
+pub(super) fn kind_and_value(mutation: &Mutation) -> (WriteKind, Bytes) {
+    let kind = mutation.kind().into();
+    (kind, if kind == WriteKind::Put { mutation.value.clone() } else { Bytes::new() })
 }
 
 fn committed_response(commit_ts: Timestamp) -> PrewriteResponse {

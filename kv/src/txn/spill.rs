@@ -10,7 +10,7 @@
 //!
 //! As in two-phase commit, the primary's commit decides the outcome. Spilled locks are then resolved like any others.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use bytes::Bytes;
 use proto::{
@@ -28,8 +28,9 @@ use crate::mvcc::{
 
 use super::{
     key_error,
-    prewrite::{PrewriteConflict, RowBlocker, prewrite_conflict},
+    prewrite::{PrewriteConflict, RowBlocker, kind_and_value, prewrite_conflict},
     prewrite_failed,
+    runs::{MAX_DISSOLVED_RUNS, MAX_PAYLOAD_BYTES, RunPacker},
 };
 
 /// Maximum bytes of a batch with several locks. A small request may rewrite long locks, which keep earlier values and
@@ -48,6 +49,8 @@ pub fn spill(
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
     let (mut batch, mut bytes) = (Batch::default(), 0);
+    let (mut packer, mut unwritten) = (RunPacker::new(request), 0);
+    let mut dissolved_runs = BTreeSet::new();
     for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
@@ -59,6 +62,13 @@ pub fn spill(
                 }
             }
             other => match prewrite_conflict(reader, request, &oldest_write(mutation), other, row_blocker)? {
+                None if request.allows_runs
+                    && mutation.earlier.is_empty()
+                    && mutation.history.len() + mutation.value.len() <= MAX_PAYLOAD_BYTES =>
+                {
+                    packer.push(key, mutation.into());
+                    continue;
+                }
                 None => new_spilled_lock(request, mutation),
                 // The transaction has already committed this key, so the request is a delayed duplicate.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
@@ -78,13 +88,17 @@ pub fn spill(
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
         }
         let record = lock.encode();
-        if charge_and_check_overflow(&mut bytes, &record) && request.accepts_partial {
-            let unwritten = (request.mutations.len() - at) as u32;
-            return Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }));
+        dissolved_runs.extend(reader.run_key_of(key)?);
+        if (charge_and_check_overflow(&mut bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS)
+            && request.accepts_partial
+        {
+            unwritten = (request.mutations.len() - at) as u32;
+            break;
         }
         batch.put(Cf::Lock, key.clone(), record);
     }
-    Ok((batch, PrewriteResponse::default()))
+    packer.finish(reader, &mut batch)?;
+    Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }))
 }
 
 /// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
@@ -138,6 +152,7 @@ fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
         primary: request.primary.clone(),
         value,
         secondaries: None,
+        is_run_entry: false,
         row_end: mutation.row_end.clone(),
         history: mutation.history.clone(),
         spilled: Some(SpillHistory { spill: request.spill, generation: mutation.generation, earlier }),
@@ -206,19 +221,7 @@ fn oldest_write(mutation: &Mutation) -> Cow<'_, Mutation> {
     })
 }
 
-fn kind_and_value(mutation: &Mutation) -> (WriteKind, Bytes) {
-    match mutation.kind() {
-        MutationKind::Put | MutationKind::Insert => (WriteKind::Put, mutation.value.clone()),
-        MutationKind::Delete => (WriteKind::Delete, Bytes::new()),
-        MutationKind::Lock => (WriteKind::Lock, Bytes::new()),
-    }
-}
-
 fn to_superseded_write(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
-    let kind = match earlier.kind() {
-        MutationKind::Put | MutationKind::Insert => WriteKind::Put,
-        MutationKind::Delete => WriteKind::Delete,
-        MutationKind::Lock => WriteKind::Lock,
-    };
+    let kind = earlier.kind().into();
     SupersededWrite { generation: earlier.generation, kind, value: earlier.value.clone() }
 }

@@ -69,7 +69,7 @@ struct ReportedRegion {
     applied: LogIndex,
     /// The peers that have caught up with the log. PD waits for a learner to appear here before it promotes it.
     caught_up_peers: Vec<PeerId>,
-    /// Whether the region's affinity (the gateway that uses it most) has changed since the report.
+    /// Whether the region has since got another affinity (the gateway that uses it most), or become too large.
     is_outdated: bool,
 }
 
@@ -121,6 +121,8 @@ struct HeartbeatReporter {
     leaders: usize,
     /// The regions that this store leads, in the state last reported to the PD whose term is `pd_term`.
     reported: BTreeMap<RegionId, ReportedRegion>,
+    /// The regions whose size has changed since their last report. A compaction does that without any write.
+    resized_regions: BTreeSet<RegionId>,
     pd_term: u64,
     last_report_at: Option<Instant>,
     last_full: Option<Instant>,
@@ -169,9 +171,11 @@ impl HeartbeatReporter {
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
             // once.
             before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
+                || (beat && self.resized_regions.contains(&r.view.region.id))
         };
         let leads_pd = summary.pd_region().is_some();
         if self.reported_change_count == Some(changes)
+            && self.resized_regions.is_empty()
             && !over(self.last_full, FULL)
             && self.reported.contains_key(&PD_REGION) == leads_pd
         {
@@ -213,11 +217,15 @@ impl HeartbeatReporter {
         let new_pd = std::mem::replace(&mut self.pd_term, pd_term) != pd_term;
         if due.full {
             self.reported.clear();
+            self.resized_regions.clear();
             self.last_full = Some(now);
         } else if new_pd {
             self.last_full = None;
         }
         self.reported.extend(due.regions.iter().map(|r| (r.view.region.id, reported_region(r))));
+        for replica in &due.regions {
+            self.resized_regions.remove(&replica.view.region.id);
+        }
         new_pd && !due.full
     }
 }
@@ -261,21 +269,22 @@ impl Heartbeat {
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
         let (mut reporter, mut trouble, mut cpu) = (HeartbeatReporter::default(), String::new(), CpuMeter::default());
-        let (mut summary, mut fitness, mut measuring, mut soon) =
-            (ReplicaSummary::default(), self.health_state(), true, 0);
+        let (mut summary, mut fitness, mut measured_at, mut soon) =
+            (ReplicaSummary::default(), self.health_state(), None, 0);
         loop {
-            let seen = summary.change_count;
             summary = ReplicaSummary::refresh(&self.store, summary);
-            measuring |= summary.change_count != seen;
             let now = self.clock.now();
             if std::mem::replace(&mut fitness, self.health_state()) != fitness {
                 reporter.last_report_at = None;
             }
             self.load.take_news().into_iter().for_each(|region| reporter.mark_outdated(region));
+            self.sizes.take_oversized().into_iter().for_each(|region| reporter.mark_outdated(region));
             if let Some(due) = reporter.due(now, &summary) {
-                if measuring {
+                let versions = Some((summary.change_count, self.drivers.engine.files_version()));
+                if measured_at != versions {
                     let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
-                    measuring = self.sizes.round(&self.store, &*self.drivers.engine, &serving);
+                    let more = self.sizes.round(&*self.drivers.engine, &serving, &mut reporter.resized_regions);
+                    measured_at = versions.filter(|_| !more);
                 }
                 let request = self.request(now, &due, &summary.replicas, cpu.percent(now, (self.drivers.cpu)()));
                 let (requested_at, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
@@ -480,7 +489,7 @@ fn orphan_candidate(replica: &ReplicaStatus) -> Option<StaleReplica> {
 pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMeter, now: Instant) -> RegionStatus {
     let view = &replica.view;
     let leads = view.role == Role::Leader;
-    let size = if leads { sizes.of(view.region.id) } else { Default::default() };
+    let size = if leads { sizes.of(&view.region) } else { Default::default() };
     let progress = replica.progress.iter().filter(|p| p.peer != view.peer.id).map(|p| PeerProgress {
         peer_id: p.peer.0,
         matched: p.matched.0,
@@ -577,5 +586,8 @@ mod tests {
         assert_eq!(report(&mut r, 4000, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new affinity");
         assert_eq!(report(&mut r, 4200, 8, &[replica(2, 6, 5)]), None);
         assert_eq!(report(&mut r, 32_600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)));
+        r.resized_regions.insert(RegionId(2));
+        assert_eq!(report(&mut r, 33_600, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new size");
+        assert_eq!(report(&mut r, 34_600, 8, &[replica(2, 6, 5)]), Some((false, vec![], false)));
     }
 }

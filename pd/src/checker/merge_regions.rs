@@ -1,10 +1,13 @@
 //! Merges two adjacent regions that are small and idle, and have the same placement policy. It never merges across a
 //! table boundary, because the region would probably be split there again.
+//!
+//! The parts of a split by size merge sooner and up to a larger size, so that they average over a third of the split
+//! size. They shrink when a load's locks become versions, when it is rolled back, and after a large delete.
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 
 use crate::{
-    cluster::RegionView,
+    cluster::{Load, RegionView},
     operator::{Kind, Plan, Step},
     placement::{self, plan},
     scheduling_view::SchedulingView,
@@ -13,20 +16,33 @@ use crate::{
 /// Two regions are idle enough to merge if their total load is at most 1/100 of the load at which a region is split
 /// (`split_load`).
 const IDLE_PART: u64 = 100;
+/// The minimum time between a change of a region's range and a merge that undoes a split by size, in ms.
+const UNDO_SPLIT_AFTER_MS: u64 = 5_000;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    if view.approximate_bytes >= survey.rules.merge_bytes {
+    let rules = survey.rules;
+    let parts_bytes = rules.merge_bytes.max(rules.split_bytes / 4 * 3);
+    if rules.merge_bytes == 0 || view.approximate_bytes >= parts_bytes {
         return None;
     }
     let right = survey.cluster.right_of(view)?;
     if !may_merge(view, right) || is_table_border(&right.region.range) {
         return None;
     }
-    let small = view.approximate_bytes + right.approximate_bytes < survey.rules.merge_bytes;
-    let idle =
-        view.load_at(survey.now).score() + right.load_at(survey.now).score() <= survey.rules.split_load / IDLE_PART;
-    let old = |v: &RegionView| survey.cluster.shaped_for_ms(survey.now, v.id()) >= survey.rules.merge_after_ms;
+    let load = view.load_at(survey.now).plus(&right.load_at(survey.now));
+    // A new leader reports 0 bytes until it has measured its region.
+    let has_sizes = view.approximate_bytes > 0 && right.approximate_bytes > 0;
+    let (bytes_max, after_ms, score) = if has_sizes && survey.cluster.size_borders.contains(&right.region.range.start) {
+        // The few large scans that follow a load do not make its regions busy.
+        let requests = Load { read_bytes: 0, ..load };
+        (parts_bytes, rules.merge_after_ms.min(UNDO_SPLIT_AFTER_MS), requests.score())
+    } else {
+        (rules.merge_bytes, rules.merge_after_ms, load.score())
+    };
+    let small = view.approximate_bytes + right.approximate_bytes < bytes_max;
+    let idle = score <= rules.split_load / IDLE_PART;
+    let old = |v: &RegionView| survey.cluster.shaped_for_ms(survey.now, v.id()) >= after_ms;
     let free = || survey.is_movable(view) && survey.is_movable(right) && survey.policy(view) == survey.policy(right);
     if !(small && idle && old(view) && old(right) && free()) {
         return None;
@@ -35,7 +51,7 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let steps = steps(survey, source, target)?;
     let reason = format!(
         "{} and {} bytes, together below {}, and idle",
-        view.approximate_bytes, right.approximate_bytes, survey.rules.merge_bytes
+        view.approximate_bytes, right.approximate_bytes, bytes_max
     );
     Some(plan(source, Kind::Improve, "merge-regions", steps, reason))
 }

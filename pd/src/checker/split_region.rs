@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The maximum number of parts in one split by size, because each new region holds an election.
-const PARTS_MAX: u64 = 16;
+const PARTS_MAX: u64 = 128;
 
 /// Plans a split if the region exceeds the size or load threshold.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
@@ -24,7 +24,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let rules = survey.rules;
     let (by, reason) = if bytes > rules.split_bytes {
         let half = (rules.split_bytes / 2).max(1);
-        let parts = bytes.div_ceil(half).clamp(2, PARTS_MAX);
+        // Round to the nearest count: a region just above the limit gives two halves, not three thirds.
+        let parts = (bytes.saturating_add(half / 2) / half).clamp(2, PARTS_MAX);
         let reason = format!("{bytes} bytes, at most {}: {parts} parts", rules.split_bytes);
         (SplitBy::Size(parts as u32), reason)
     } else if load > rules.split_load && !survey.is_bound(view) {

@@ -103,6 +103,7 @@ impl PlanScript {
         let peers = self.cluster.region(plan.region).map_or(0, |v| v.region.peers.len());
         plan.give_ids(self.next_id, peers);
         self.next_id += u64::from(plan.wants_ids(peers));
+        self.cluster.size_borders.note_plan(&plan);
         self.operators.admit(self.now, plan, &self.cluster).map_err(|e| e.to_string())
     }
 

@@ -123,6 +123,14 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns the ids of the new regions if PD has planned this as a split by size, and otherwise `None`.
+    pub fn size_split_children(&self) -> Option<&[ChildIds]> {
+        match (self.kind, &self.steps[..]) {
+            (Kind::Improve, [Step::Split { by: SplitBy::Size(_), ids }]) => Some(ids),
+            _ => None,
+        }
+    }
+
     /// Returns how many ids the plan needs for its learners and new regions, if the region has `peers` peers.
     pub fn wants_ids(&self, peers: usize) -> u32 {
         let ids_needed = |step: &Step| match step {

@@ -19,7 +19,7 @@ pub const HISTORY: usize = 1_000;
 /// The time after which PD sends a scheduling step again if it has had no effect, in ms. The store may have restarted.
 pub const RESEND_MS: u64 = 1_000;
 /// After a region change has failed or timed out, the rule that planned it must leave that region alone for this many
-/// ms. Repairs wait only a sixth of this.
+/// ms. Repairs and splits by size wait only a sixth of this.
 const COOL_DOWN_MS: u64 = 60_000;
 /// The number of times that a region's leader may refuse a step before PD gives up the whole operator. It is more than
 /// one, because a leader also refuses a step that merely comes too early, such as the promotion of a lagging learner.
@@ -94,10 +94,14 @@ impl Operators {
 
     /// Returns whether the plan would be refused because its checker or scheduler recently failed on the same region.
     pub fn is_cooling(&self, now: ClockReading, plan: &Plan) -> bool {
-        let pause = if plan.kind == Kind::Repair { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
+        let by_size = plan.size_split_children().is_some();
+        let pause = if plan.kind == Kind::Repair || by_size { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
         self.finished.iter().rev().take_while(|f| now.monotonic_ms.saturating_sub(f.at_ms) < pause).any(|f| {
             let unlucky = matches!(f.outcome, Outcome::TimedOut(_) | Outcome::Failed(_));
-            unlucky && f.operator.plan.region == plan.region && f.operator.plan.rule == plan.rule
+            let old = &f.operator.plan;
+            // A split by load fails on a region that is appended to, which must not delay its split by size.
+            let is_same_rule = old.rule == plan.rule && old.size_split_children().is_some() == by_size;
+            unlucky && old.region == plan.region && is_same_rule
         })
     }
 

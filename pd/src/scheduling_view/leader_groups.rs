@@ -13,11 +13,7 @@ use std::collections::BTreeMap;
 
 use proto::{PD_REGION, RegionId, StoreId, keyspace};
 
-use crate::{
-    ClockReading, Cluster,
-    cluster::RegionView,
-    operator::{Kind, Operators, SplitBy, Step},
-};
+use crate::{ClockReading, Cluster, cluster::RegionView, operator::Operators};
 
 /// A table with more regions than this, about a gigabyte with its indexes, is left to the balancing schedulers.
 const SMALL_TABLE_REGIONS: usize = 16;
@@ -87,7 +83,7 @@ fn regions_in_use<'a>(
     let mut regions = Vec::from_iter(with_affinity.map(|view| (view, view.gateway())));
     let recent = operators.finished().filter(|end| now.monotonic_ms.saturating_sub(end.at_ms) < IN_USE_AFTER_SPLIT_MS);
     for plan in operators.running().chain(recent.map(|end| &end.operator)).map(|operator| &operator.plan) {
-        if let (Kind::Improve, [Step::Split { by: SplitBy::Size(_), ids }]) = (plan.kind, &plan.steps[..]) {
+        if let Some(ids) = plan.size_split_children() {
             let gateway = cluster.region(plan.region).and_then(RegionView::gateway);
             let parts = ids.iter().map(|part| part.region).chain([plan.region]).filter_map(|id| cluster.region(id));
             regions.extend(parts.filter(|view| view.affinity.is_none()).map(|view| (view, gateway)));

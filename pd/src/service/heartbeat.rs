@@ -186,6 +186,10 @@ impl Service {
             let led_regions = request.regions.iter().map(id).collect();
             state.cluster.retain_led(store, &led_regions);
         }
+        // A bulk write may be waiting for a split, so plan at the next tick.
+        if request.regions.iter().any(|region| region.approximate_bytes > state.rules.split_bytes) {
+            state.planned_ms = None;
+        }
         for region in request.regions {
             if state.cluster.observe_region(now, region) == ReportOutcome::Malformed {
                 tracing::warn!(store = store.0, "a heartbeat reported a region that can't be read");

@@ -100,6 +100,7 @@ impl Service {
         let id = {
             let mut state = self.state.lock();
             let State { cluster, operators, .. } = &mut *state;
+            cluster.size_borders.note_plan(&plan);
             operators.admit(now, plan.clone(), cluster).map_err(refused)?
         };
         tracing::info!(

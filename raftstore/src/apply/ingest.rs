@@ -31,7 +31,7 @@ impl ApplyBatch<'_> {
         self.ops = new_ops;
         for (cf, ingest) in self.ingest_files.drain(..) {
             self.engine.ingest_file(cf, ingest.file.clone())?;
-            self.engine.observer().ingested(&ingest.range());
+            self.engine.observer().ingested(&ingest);
         }
         Ok(())
     }

@@ -81,8 +81,8 @@ impl ApplyBatch<'_> {
         let merged = Some((now.id, now.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));
-        self.pending_regions.remove(&source.id);
-        self.merged_sources.insert(source.id);
+        self.pending_regions.lock().remove(&source.id);
+        self.merged_sources.lock().insert(source.id);
         let record = self.read_merge_state(region)?;
         self.write_merge_state(region, MergeState { absorbed: position, ..record });
         self.set_region(region, now.clone());

@@ -8,17 +8,22 @@
 //! metadata. `StoreCore` learns of it later through [`ApplyResult`], and until then still sends tasks with the old
 //! metadata.
 //!
+//! - `router` and `cost`: which entries are applied beside the store loop.
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
+//! - `runs`: records that stand for many locks.
 //! - `mark`: entries at which all replicas are compared.
 //! - `merge`: entries by which two regions become one.
 //! - `destroy`: the removal of a replica that is no longer a member.
 
+mod cost;
 mod destroy;
 mod ingest;
 mod mark;
 mod merge;
 mod region_change;
+mod router;
+mod runs;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -43,13 +48,16 @@ use crate::{
     verify::HashTask,
 };
 
+pub use cost::is_heavy;
+pub(crate) use cost::{is_heavy_proposal, is_one_small_write};
 pub(crate) use destroy::{destroy_replica_ops, tombstone_writes};
+pub use router::{ApplyRouter, RoutedTasks};
 
 /// The new metadata of regions that the applier has just changed, for example by a split. The applier needs this copy
 /// because `StoreCore` keeps sending tasks with the old metadata until it has processed the result.
 type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 
-/// Applies the committed entries of all regions of a store.
+/// Applies the committed entries of all regions of a store. Several threads may use it at once, for different regions.
 pub struct Applier {
     engine: Arc<dyn Engine>,
     store: StoreId,
@@ -63,6 +71,7 @@ pub struct Applier {
     trusts_any_epoch: bool,
     syncs_births: bool,
     marks_early: bool,
+    cuts_runs: bool,
 }
 
 impl Applier {
@@ -78,14 +87,13 @@ impl Applier {
             trusts_any_epoch: config.has_planted_bug(Planted::StaleEpoch),
             syncs_births: !config.has_planted_bug(Planted::SplitUnsynced),
             marks_early: config.has_planted_bug(Planted::EarlyChecksum),
+            cuts_runs: !config.has_planted_bug(Planted::UncutRun),
         }
     }
 
     /// Applies tasks in one batch. An error means that the store must stop.
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
-        let mut ahead = self.pending_regions.lock();
-        let mut absorbed = self.merged_sources.lock();
-        let mut round = ApplyBatch::new(self, &mut ahead, &mut absorbed);
+        let mut round = ApplyBatch::new(self);
         let applied = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
         let (ops, marked) = (round.ops, round.hash_tasks);
         let mut batch = WriteBatch { ops };
@@ -115,22 +123,6 @@ impl Applier {
     }
 }
 
-/// Returns whether applying `tasks` takes only one small engine write, with no sync, file ingestion or region change.
-pub(crate) fn is_lightweight(tasks: &[ApplyTask]) -> bool {
-    const BRIEF_BYTES: usize = 32 << 10;
-    let is_plain = |op: &wire::Op| matches!(op.kind, Some(Kind::Put(_) | Kind::Delete(_) | Kind::Move(_)));
-    let mut bytes = 0;
-    let mut is_brief = |entry: &Entry| {
-        bytes += entry.data.len();
-        bytes <= BRIEF_BYTES
-            && entry.get_entry_type() == EntryType::EntryNormal
-            && wire::Command::decode(entry.data.clone()).is_ok_and(|command| {
-                command.change.is_none() && command.proposals.iter().flat_map(|proposal| &proposal.ops).all(is_plain)
-            })
-    };
-    tasks.iter().all(|task| matches!(&task.work, ApplyWork::Entries(entries) if entries.iter().all(&mut is_brief)))
-}
-
 fn creates_replica(outcome: &EntryOutcome) -> bool {
     matches!(&outcome.change, Some(Ok(RegionChange::Split { born, .. })) if !born.is_empty())
 }
@@ -139,10 +131,11 @@ fn creates_replica(outcome: &EntryOutcome) -> bool {
 struct ApplyBatch<'a> {
     engine: &'a dyn Engine,
     store: StoreId,
-    pending_regions: &'a mut PendingRegionStates,
-    merged_sources: &'a mut BTreeSet<RegionId>,
+    pending_regions: &'a Mutex<PendingRegionStates>,
+    merged_sources: &'a Mutex<BTreeSet<RegionId>>,
     trusts_any_epoch: bool,
     marks_early: bool,
+    cuts_runs: bool,
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
@@ -165,14 +158,15 @@ fn corrupt(region: &Region, position: Position, reason: impl std::fmt::Display) 
 }
 
 impl<'a> ApplyBatch<'a> {
-    fn new(applier: &'a Applier, ahead: &'a mut PendingRegionStates, absorbed: &'a mut BTreeSet<RegionId>) -> Self {
+    fn new(applier: &'a Applier) -> Self {
         ApplyBatch {
             engine: &*applier.engine,
             store: applier.store,
-            pending_regions: ahead,
-            merged_sources: absorbed,
+            pending_regions: &applier.pending_regions,
+            merged_sources: &applier.merged_sources,
             trusts_any_epoch: applier.trusts_any_epoch,
             marks_early: applier.marks_early,
+            cuts_runs: applier.cuts_runs,
             base_snapshot: OnceLock::new(),
             ops: Vec::new(),
             pending: HashMap::new(),
@@ -189,12 +183,12 @@ impl<'a> ApplyBatch<'a> {
         let entries = match task.work {
             ApplyWork::Entries(entries) => entries,
             ApplyWork::Destroy(tombstone) => {
-                self.pending_regions.remove(&region.id);
+                self.pending_regions.lock().remove(&region.id);
                 self.ops.extend(destroy_replica_ops(&region, tombstone));
                 return Ok(ApplyResult::Destroyed(region.id));
             }
         };
-        if self.merged_sources.contains(&region.id) {
+        if self.merged_sources.lock().contains(&region.id) {
             let last = entries.last().expect("a task has entries");
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
             return Ok(ApplyResult::Entries { region: region.id, position, outcomes: Vec::new() });
@@ -233,10 +227,11 @@ impl<'a> ApplyBatch<'a> {
     /// Returns the region's latest metadata. That is `region`, which came with the apply task, unless the applier has
     /// changed the region since.
     fn latest_region(&mut self, region: Arc<Region>) -> Arc<Region> {
-        match self.pending_regions.get(&region.id) {
+        let mut pending_regions = self.pending_regions.lock();
+        match pending_regions.get(&region.id) {
             Some(ahead) if ahead.epoch > region.epoch => ahead.clone(),
             Some(_) => {
-                self.pending_regions.remove(&region.id);
+                pending_regions.remove(&region.id);
                 region
             }
             None => region,
@@ -315,6 +310,10 @@ impl<'a> ApplyBatch<'a> {
             Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(column_family(put.cf)?, put.key, put.value)),
             Some(Kind::Delete(delete)) => self.ops.push(WriteOp::Delete(column_family(delete.cf)?, delete.key)),
             Some(Kind::DeleteRange(range)) => {
+                if range.cf() == Cf::Lock {
+                    let borders = [&range.start_key, &range.end_key].into_iter().filter(|key| !key.is_empty());
+                    self.cut_runs(&Vec::from_iter(borders.cloned()))?;
+                }
                 self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
             }
             Some(Kind::Move(m)) => {
@@ -332,6 +331,14 @@ impl<'a> ApplyBatch<'a> {
                 self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
             }
             Some(Kind::Ingest(ingest)) => self.ingest_files.push((column_family(ingest.cf)?, ingest)),
+            Some(Kind::Unpack(unpack)) => {
+                if let Some(run) = self.read_run(&unpack.key)? {
+                    self.ops.extend(run.unpack(&unpack));
+                }
+            }
+            Some(Kind::DissolveRun(op)) => {
+                self.ops.extend(self.read_run(&op.key)?.iter().flat_map(|run| run.dissolve(&op.omitted_keys)))
+            }
             Some(Kind::Mark(mark)) => self.check_ids.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
         }
@@ -401,6 +408,9 @@ pub(crate) fn check_keys(region: &Region, ops: &[wire::Op]) -> Result<(), Region
                 key_in(ingest.cf, &ingest.first_key)?;
                 key_in(ingest.cf, &ingest.last_key)?;
             }
+            Some(Kind::Unpack(wire::Unpack { key, .. }) | Kind::DissolveRun(wire::DissolveRun { key, .. })) => {
+                key_in(Cf::Lock as i32, key)?
+            }
             Some(Kind::Mark(_)) => {}
             None => {
                 return Err(RegionError {
@@ -420,7 +430,7 @@ mod tests {
     use super::*;
     use crate::{StoreConfig, engine::memory::MemoryEngine};
 
-    fn region() -> Region {
+    pub(super) fn region() -> Region {
         Region {
             id: RegionId(1),
             range: KeyRange::new("b", "m"),
@@ -429,7 +439,7 @@ mod tests {
         }
     }
 
-    fn entry(index: u64, term: u64, batches: Vec<(Epoch, Batch)>) -> Entry {
+    pub(super) fn entry(index: u64, term: u64, batches: Vec<(Epoch, Batch)>) -> Entry {
         let proposals = batches
             .into_iter()
             .map(|(epoch, batch)| wire::Proposal { epoch: Some(epoch.into()), term, ops: batch.ops })
@@ -438,7 +448,7 @@ mod tests {
         Entry { index, term, data: data.into(), ..Entry::default() }
     }
 
-    fn batch(build: impl FnOnce(&mut Batch)) -> Batch {
+    pub(super) fn batch(build: impl FnOnce(&mut Batch)) -> Batch {
         let mut batch = Batch::default();
         build(&mut batch);
         batch
@@ -446,17 +456,6 @@ mod tests {
 
     fn put(key: &'static str, value: &'static str) -> Batch {
         batch(|b| b.put(Cf::Data, key.into(), value.into()))
-    }
-
-    #[test]
-    fn only_small_plain_entries_are_brief() {
-        let is = |batch: Batch| {
-            let entries = vec![entry(6, 1, vec![(region().epoch, batch)])];
-            is_lightweight(&[ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) }])
-        };
-        assert!(is(put("k", "v")));
-        assert!(!is(batch(|b| b.put(Cf::Data, "k".into(), vec![0; 40_000].into()))));
-        assert!(!is(batch(|b| b.mark(1))));
     }
 
     struct Fixture {

@@ -54,6 +54,7 @@ impl ApplyBatch<'_> {
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
         };
         let regions: Vec<_> = planned.into_iter().map(Arc::new).collect();
+        self.cut_runs(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
         let mut born = Vec::new();
         for new in &regions[1..] {
             if self.create_split_replica(new, position)? {
@@ -106,7 +107,7 @@ impl ApplyBatch<'_> {
     /// Replaces the region's metadata by `now`, both on disk and for later entries.
     pub(super) fn set_region(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(now.id), keys::encode_region(&now)));
-        self.pending_regions.insert(now.id, now.clone());
+        self.pending_regions.lock().insert(now.id, now.clone());
         *region = now;
     }
 }

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use proto::wire::DiskRoom;
 use tracing::{debug, error};
 
 use super::Drivers;
@@ -15,6 +16,8 @@ use crate::{Event, StoreHandle};
 /// The interval between checks of the free disk space. It is short enough that writes cannot use up half of the store's
 /// disk reserve between two checks.
 const DISK_EVERY: Duration = Duration::from_millis(250);
+/// The space of deleted records is reclaimed at every so many checks of the disk: about every ten seconds.
+const RECLAIM_EVERY: u64 = 40;
 
 /// Owns the maintenance thread. Dropping it ends the thread.
 pub(super) struct MaintenanceThread {
@@ -47,7 +50,7 @@ impl MaintenanceThread {
         let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
         let free_bytes = drivers.free_bytes.clone();
         let run = move || -> Result<(), String> {
-            let mut is_damaged = false;
+            let (mut is_damaged, mut checks) = (false, 0_u64);
             loop {
                 handle.disk_free(free_bytes());
                 if !is_damaged && engine.damage().is_set() {
@@ -58,6 +61,15 @@ impl MaintenanceThread {
                 let debt =
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
                 handle.counters().compaction_debt.set(debt.into());
+                checks += 1;
+                // A compaction needs space before it frees any.
+                let may_compact = !is_damaged && debt == 0 && handle.disk_room() == DiskRoom::Enough;
+                if may_compact
+                    && checks.is_multiple_of(RECLAIM_EVERY)
+                    && let Err(error) = engine.reclaim_space()
+                {
+                    debug!(%error, "the space of deleted records was not reclaimed");
+                }
                 match orders.recv_timeout(DISK_EVERY) {
                     Ok(MaintenanceCommand::Round) => {
                         engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
+//!  apply        heavy tasks: large writes, ingestions, splits, removals of replicas
 //!  maintenance  sync of the state engine, purge of the log, free space
 //!  verify       hashing marked regions
 //!  snapshots    building outgoing snapshots · installing received ones
@@ -12,10 +13,14 @@
 //! store, the bigger the batches. A stalled disk stalls the loop, so heartbeats stop and other stores elect new
 //! leaders.
 //!
+//! The loop leaves heavy entries to the apply thread, so that they delay neither the log nor the heartbeats. It waits
+//! for that thread only if the backlog is above its limit, which slows the leaders that send the entries.
+//!
 //! While the loop is parked, a worker thread (such as a SQL session's) that queues an event calls `turn` itself. This
 //! is flat combining (Hendler et al., 2010), and saves a thread switch. A worker never writes the log, and applies only
 //! small entries of regions that this store leads. For everything else it wakes the loop.
 
+mod apply;
 mod hasher;
 mod maintenance;
 mod snapshots;
@@ -37,9 +42,9 @@ use proto::wire::RaftMessage;
 use tracing::error;
 
 use crate::{
-    Applier, Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
-    apply::is_lightweight,
-    effect::{ApplyResult, ApplyTask, Effects, LogWrite},
+    Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
+    apply::is_one_small_write,
+    effect::{ApplyTask, Effects, LogWrite},
     engine::Engine,
     log::{LogBatch, LogEngine},
 };
@@ -111,7 +116,7 @@ impl RunningStore {
         let failed = drivers.failed.clone();
         let store = handle.store().0;
         let store_loop = StoreLoop {
-            applier: Applier::new(drivers.engine.clone(), core.config()),
+            applier: apply::ApplyDriver::start(&drivers, core.config(), handle.clone(), hasher.queue())?,
             core,
             handle: handle.clone(),
             log: drivers.log,
@@ -119,7 +124,6 @@ impl RunningStore {
             clock: drivers.clock,
             maintenance: maintenance.trigger(),
             snapshots: snapshots.queues(),
-            hasher: hasher.queue(),
             stopping: stopping.clone(),
             writes: Vec::new(),
             applies: Vec::new(),
@@ -233,13 +237,12 @@ struct WorkerTurnState {
 struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
-    applier: Applier,
+    applier: apply::ApplyDriver,
     log: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn MonotonicClock>,
     maintenance: maintenance::MaintenanceTrigger,
     snapshots: snapshots::Queues,
-    hasher: hasher::Queue,
     stopping: Arc<AtomicBool>,
     /// The log writes that have not started yet, in order.
     writes: Vec<LogWrite>,
@@ -257,12 +260,13 @@ impl StoreLoop {
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
         let begun = self.clock.now();
-        if self.workers.loop_wakes_at.is_none() || !self.is_idle() || Some(begun) < self.workers.not_before {
+        let may_be_slow = Some(begun) < self.workers.not_before || self.applier.is_full();
+        if self.workers.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
         let turns = || {
             let mut events = self.handle.take_events();
-            while self.process_events(events) && is_lightweight(&self.applies) {
+            while self.process_events(events)? && is_one_small_write(&self.applies) {
                 events = self.apply()?;
             }
             Ok(())
@@ -296,13 +300,16 @@ impl StoreLoop {
     fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
         let was_put_off = !self.applies.is_empty();
-        let may_wait = !self.process_events(events) && !was_put_off && !self.writes.is_empty();
+        let may_wait = !self.process_events(events)? && !was_put_off && !self.writes.is_empty();
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
-    /// whether a region that this store leads has entries to apply.
-    fn process_events(&mut self, events: Vec<Event>) -> bool {
+    /// whether a region that this store leads has entries to apply, or entries have waited for the apply thread.
+    fn process_events(&mut self, mut events: Vec<Event>) -> Result<bool, String> {
+        let task_count = self.applies.len();
+        self.applier.collect_results(&mut events, &mut self.applies)?;
+        let has_late_tasks = self.applies.len() > task_count;
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);
         for (store, messages) in effects.sends {
@@ -314,20 +321,11 @@ impl StoreLoop {
         }
         effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
         self.applies.extend(effects.apply);
-        effects.leader_applies
+        Ok(effects.leader_applies || has_late_tasks)
     }
 
     fn apply(&mut self) -> Result<Vec<Event>, String> {
-        let begun = self.clock.now();
-        let applied = self.applier.run(std::mem::take(&mut self.applies)).map_err(|error| {
-            if matches!(error, crate::engine::EngineError::Corrupt(_)) {
-                self.handle.damage().block_apply();
-            }
-            format!("applying failed: {error}")
-        })?;
-        self.count_applied(begun, &applied);
-        self.applier.take_marked().into_iter().for_each(|marked| self.hasher.push(marked));
-        Ok(vec![Event::Applied(applied)])
+        self.applier.apply(std::mem::take(&mut self.applies))
     }
 
     /// Performs all pending log writes, with at most one sync.
@@ -347,19 +345,6 @@ impl StoreLoop {
         }
         self.handle.counters().log_seconds.observe(self.clock.now().since(begun).as_secs_f64());
         Ok(Some(Event::LogWritten(last)))
-    }
-}
-
-/// The methods that record the store loop's metrics.
-impl StoreLoop {
-    fn count_applied(&self, begun: Instant, applied: &[ApplyResult]) {
-        let counters = self.handle.counters();
-        counters.apply_seconds.observe(self.clock.now().since(begun).as_secs_f64());
-        for done in applied {
-            if let ApplyResult::Entries { region, outcomes, .. } = done {
-                counters.count_applied(*region, outcomes.len());
-            }
-        }
     }
 
     fn count_log_write(&self) {

@@ -18,6 +18,7 @@ use super::{
     files::MemoryFiles,
     part_name,
     parts::{self, PartWriter},
+    run::{RunIndex, RunTracker},
 };
 use crate::damage::{DamageSlot, Severity};
 
@@ -91,6 +92,7 @@ pub struct MemoryEngine {
     shared: Arc<Shared>,
     files: Arc<MemoryFiles>,
     observer: Arc<ObserverSlot>,
+    runs: Arc<RunTracker>,
 }
 
 impl MemoryEngine {
@@ -141,7 +143,10 @@ impl MemoryEngine {
             bad_block: state.bad_block.clone(),
         };
         let shared = Shared { state: RwLock::new(state), ..Shared::default() };
-        MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), observer: Arc::default() }
+        let engine =
+            MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), ..Self::default() };
+        engine.runs.load(&*engine.snapshot(), &KeyRange::default()).expect("locks in memory can be read");
+        engine
     }
 }
 
@@ -208,14 +213,17 @@ impl State {
 
 impl Engine for MemoryEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
-        let state = self.shared.state.read();
-        *self.shared.open_snapshots.lock().entry(state.sequence).or_default() += 1;
-        Arc::new(MemorySnapshot { shared: self.shared.clone(), sequence: state.sequence })
+        self.runs.with_index(|runs| {
+            // Register the snapshot under the state's lock, so that no concurrent write drops versions that it needs.
+            let state = self.shared.state.read();
+            *self.shared.open_snapshots.lock().entry(state.sequence).or_default() += 1;
+            Arc::new(MemorySnapshot { shared: self.shared.clone(), sequence: state.sequence, runs })
+        })
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         self.observer.before_write(&batch.ops);
+        self.runs.before_write(&batch.ops);
         let mut state = self.shared.state.write();
         state.sequence += 1;
         for op in &batch.ops {
@@ -234,8 +242,13 @@ impl Engine for MemoryEngine {
             durability.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
         }
         drop(state);
+        self.runs.after_write(&batch.ops);
         self.observer.after_write(&batch.ops);
         Ok(())
+    }
+
+    fn run_tracker(&self) -> &RunTracker {
+        &self.runs
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -253,7 +266,7 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
+    fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         let state = self.shared.state.read();
         let lower = Bound::Included(start);
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
@@ -262,8 +275,7 @@ impl Engine for MemoryEngine {
                 .filter_map(|(key, versions)| versions.last()?.1.as_ref().map(|value| key.len() + value.len()))
                 .sum::<usize>() as u64
         };
-        // `Cf::Meta` is left out: it holds the store's own records, which belong to no region's range.
-        Ok(size(&state.maps[Cf::Data as usize]) + size(&state.maps[Cf::Lock as usize]))
+        Ok(size(&state.maps[cf as usize]))
     }
 
     fn files(&self) -> &dyn Files {
@@ -353,6 +365,7 @@ fn read_records(mut bytes: Bytes, into: &mut Vec<(Bytes, Bytes)>) -> Result<(), 
 }
 
 struct MemorySnapshot {
+    runs: RunIndex,
     shared: Arc<Shared>,
     sequence: u64,
 }
@@ -386,6 +399,10 @@ impl MemorySnapshot {
 }
 
 impl Snapshot for MemorySnapshot {
+    fn runs(&self) -> &RunIndex {
+        &self.runs
+    }
+
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let state = self.shared.state.read();
         self.check_block(&state, cf, key)?;

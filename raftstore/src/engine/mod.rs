@@ -11,6 +11,7 @@ pub mod memory;
 mod observer;
 mod parts;
 pub mod rocks;
+pub mod run;
 
 use std::sync::Arc;
 
@@ -95,6 +96,9 @@ pub trait Engine: Send + Sync + 'static {
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError>;
     /// Returns the slot of the observer that [`Engine::write`] notifies.
     fn observer(&self) -> &ObserverSlot;
+
+    /// Returns the tracker of the engine's runs. Whoever ingests files into the `lock` column family must load theirs.
+    fn run_tracker(&self) -> &run::RunTracker;
     /// Returns the slot in which the engine reports failed checksums.
     fn damage(&self) -> &DamageSlot;
     /// Starts no more compactions, because one that reads a damaged block makes all later writes fail.
@@ -104,7 +108,20 @@ pub trait Engine: Send + Sync + 'static {
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
     /// Returns the approximate size of the keys `start..end` on disk, in bytes, summed over the column families.
-    fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError>;
+    fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
+        Ok(self.family_size(Cf::Data, start, end)? + self.family_size(Cf::Lock, start, end)?)
+    }
+    /// Like [`Engine::approximate_size`], for one column family. Deleted records count until they are compacted away.
+    fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError>;
+    /// Returns a number that changes when sizes may have changed without a write: at a flush or a compaction.
+    fn files_version(&self) -> u64 {
+        0
+    }
+    /// Begins to free the disk space of deleted records, where no other writes would. Call it every few seconds.
+    /// May block.
+    fn reclaim_space(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
     /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May block.
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         Ok(0)
@@ -133,6 +150,9 @@ pub trait Engine: Send + Sync + 'static {
 
 /// A point-in-time, read-only view of the state engine. Later writes do not change it.
 pub trait Snapshot: Send + Sync {
+    /// The bounds of the runs in the `lock` column family.
+    fn runs(&self) -> &run::RunIndex;
+
     /// The value of a key.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// Returns a cursor over `lower..upper`; an empty `upper` means no upper bound. It starts invalid: seek first.

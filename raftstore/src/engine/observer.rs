@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use proto::KeyRange;
+use proto::{KeyRange, wire::Ingest};
 
 use super::WriteOp;
 
 /// A listener for changes to the state engine. It is called on the writer's thread, before the writer continues. It
-/// therefore sees a log entry's writes before the entry counts as applied.
+/// therefore sees a log entry's writes before the entry counts as applied. Several threads may call it at once, but
+/// never for the same region.
 pub trait Observer: Send + Sync + 'static {
     /// Called before a batch with these operations becomes visible.
     fn writing(&self, ops: &[WriteOp]);
     /// Called after the engine has written a batch with these operations.
     fn written(&self, ops: &[WriteOp]);
-    /// Called after the engine has ingested files with keys in `range`.
-    fn ingested(&self, range: &KeyRange);
+    /// Called after the engine has ingested the file of a log entry.
+    fn ingested(&self, file: &Ingest);
     /// Called after the engine has ingested files of a Raft snapshot of `range`, instead of [`Observer::ingested`].
     fn restored(&self, range: &KeyRange);
 }
@@ -38,10 +39,10 @@ impl ObserverSlot {
         self.0.read().iter().for_each(|observer| observer.written(ops));
     }
 
-    /// Notifies the observer that files with keys of `range` were ingested. The code that ingests must call this,
-    /// because the engine does not know the files' keys.
-    pub fn ingested(&self, range: &KeyRange) {
-        self.0.read().iter().for_each(|observer| observer.ingested(range));
+    /// Notifies the observer that the file of a log entry was ingested. The code that ingests must call this, because
+    /// the engine does not know the file's keys.
+    pub fn ingested(&self, file: &Ingest) {
+        self.0.read().iter().for_each(|observer| observer.ingested(file));
     }
 
     /// Notifies the observer that files of a Raft snapshot of `range` were ingested.

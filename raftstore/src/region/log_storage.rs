@@ -16,7 +16,7 @@ use crate::log::{LogEngine, LogState, Position};
 
 /// The size of the entry caches of all replicas on a store together, in bytes. The caches serve followers that are
 /// slightly behind. Entries that are not yet persisted or applied are kept even above this size, and are bounded by the
-/// proposal limits.
+/// proposal limits and the limit on the apply backlog.
 const STORE_CACHE_BYTES: usize = 256 << 20;
 /// The minimum and maximum size of one replica's entry cache, in bytes. Each gets a share of `STORE_CACHE_BYTES`.
 const CACHE_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;

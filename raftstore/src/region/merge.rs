@@ -489,9 +489,10 @@ impl Replica {
     }
 
     /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
-    /// PrepareMerge entry at `at`, have this `epoch`, and not be installing a snapshot.
+    /// PrepareMerge entry at `at`, have this `epoch`, and be quiescent: another thread could otherwise write its apply
+    /// state after its tombstone.
     pub(crate) fn is_ready_merge_source(&self, at: Position, epoch: Epoch) -> bool {
-        self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.is_installing()
+        self.applied.index >= at.index && self.region.epoch == epoch && self.is_quiescent()
     }
 
     /// Marks the log as committed up to `at`, if the local log has that entry. The caller knows from a merge that the

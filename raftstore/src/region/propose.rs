@@ -19,6 +19,7 @@ use proto::{
 
 use crate::{
     api::ProposeError,
+    apply::is_heavy_proposal,
     config::{ENTRY_BYTES_ABOUT, ENTRY_PROPOSALS_AT_MOST, Limits},
     effect::{EntryOutcome, RequestId, RequestOutcome},
     keys::COMMAND_FORMAT,
@@ -101,7 +102,12 @@ impl Proposals {
             let next = self.waiting.pop_front().expect("it has a front");
             entry.bytes += next.bytes;
             entry.tickets.push(next.ticket);
+            // An entry is one engine batch, and the writes of all other regions wait while that is written.
+            let ends_entry = is_heavy_proposal(&next.proposal, next.bytes);
             command.proposals.push(wire::Proposal { term: term.0, ..next.proposal });
+            if ends_entry {
+                break;
+            }
         }
         if entry.tickets.is_empty() {
             return None;

@@ -183,6 +183,9 @@ impl SnapshotInstaller {
                 let clear = |r: &KeyRange| WriteOp::DeleteRange(cf, r.start.clone(), r.end.clone());
                 self.write(self.task.cleared.iter().map(clear).collect())?;
                 self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
+                if cf == Cf::Lock {
+                    self.engine.run_tracker().load(&*self.engine.snapshot(), &self.task.content.region.range)?;
+                }
                 self.engine.observer().after_snapshot_ingest(&self.task.content.region.range);
                 if at + 1 < PART_FAMILIES.len() { InstallStep::Replace(at + 1) } else { InstallStep::Settle }
             }

@@ -227,6 +227,10 @@ impl StoreCore {
 
     fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
         let id = region.id;
+        // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
+        if self.absent.destroying.contains_key(&id) {
+            return;
+        }
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
         // An uninitialised replica may have come first, if the region's range has moved since this split.
         let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));

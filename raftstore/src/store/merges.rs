@@ -53,8 +53,8 @@ impl StoreCore {
                         false
                     }
                     // A missing source replica means corruption. Release the entry, so that the applier reports the
-                    // error.
-                    None => true,
+                    // error. It would not notice while the apply thread has yet to delete the source's data.
+                    None => !self.absent.destroying.contains_key(&source),
                 },
             };
             if opens && let Some(target) = self.replicas.get_mut(&id) {

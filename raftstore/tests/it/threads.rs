@@ -17,7 +17,7 @@ use raftstore::{
     Instant, LogBounds, MonotonicClock, NewRegion, StoreConfig, StoreCore, StoreHandle, Target, Transport, bootstrap,
     driver::{Drivers, RunningStore},
     engine::{
-        Engine, WriteBatch, WriteOp,
+        Engine, Observer, WriteBatch, WriteOp,
         rocks::{RocksEngine, RocksOptions},
     },
     log::FileLog,
@@ -201,6 +201,44 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
         let snapshot = leader.snapshot(&target(region)).await.unwrap();
         assert_eq!(snapshot.engine.get(Cf::Data, key.as_bytes()).unwrap(), Some("1".into()));
     }
+}
+
+const LARGE_VALUE_BYTES: usize = 100_000;
+
+/// Holds up each thread that writes a large value, until the sender of the channel is dropped.
+struct LargeWriteGate(Mutex<std::sync::mpsc::Receiver<()>>);
+
+impl Observer for LargeWriteGate {
+    fn writing(&self, ops: &[WriteOp]) {
+        if ops.iter().any(|op| matches!(op, WriteOp::Put(_, _, value) if value.len() == LARGE_VALUE_BYTES)) {
+            self.0.lock().unwrap().recv().unwrap_err();
+        }
+    }
+    fn written(&self, _: &[WriteOp]) {}
+    fn ingested(&self, _: &proto::wire::Ingest) {}
+    fn restored(&self, _: &KeyRange) {}
+}
+
+#[tokio::test]
+async fn a_large_write_holds_up_only_its_own_region() {
+    let directories = directories();
+    let regions = [region(1, "", "m"), region(2, "m", "")].map(|r| Region { peers: r.peers[..1].to_vec(), ..r });
+    let cluster = start(&directories[..1], &regions);
+    let (store, _) = futures::join!(cluster.leader(RegionId(1)), cluster.leader(RegionId(2)));
+    let (gate, receiver) = std::sync::mpsc::channel();
+    store.observe(Arc::new(LargeWriteGate(receiver.into())));
+    let [busy, other] = regions.each_ref().map(target);
+    let values = ["v".repeat(LARGE_VALUE_BYTES), "later".into()];
+    let mut writes = Box::pin(futures::future::try_join_all(values.map(|v| store.propose(&busy, put("a", &v)))));
+    assert!(futures::poll!(&mut writes).is_pending());
+    for key in ["x", "y", "z"] {
+        let write = store.propose(&other, put(key, "1"));
+        tokio::time::timeout(Duration::from_secs(30), write).await.expect("the store loop is free").unwrap();
+    }
+    assert!(futures::poll!(&mut writes).is_pending());
+    drop(gate);
+    writes.await.unwrap();
+    assert_eq!(store.snapshot(&busy).await.unwrap().engine.get(Cf::Data, b"a").unwrap(), Some("later".into()));
 }
 
 #[tokio::test]

@@ -100,9 +100,9 @@ impl Storage {
             damage.report(Severity::BadChecksum, &reason);
         }
         let integrity = DamageDetection { ledger: Some(ledger.clone()), damage: damage.clone() };
+        let options = settings.memory.rocks(settings.placement.rules().split_bytes);
         let open = || {
-            let engine =
-                Arc::new(RocksEngine::open_checked(&data_dir.state(), settings.memory.rocks(), integrity.clone())?);
+            let engine = Arc::new(RocksEngine::open_checked(&data_dir.state(), options, integrity.clone())?);
             let log = Arc::new(FileLog::open_checked(&data_dir.log(), integrity)?);
             restore_identity(&data_dir, &engine)?;
             Ok::<_, BootError>((engine, log))

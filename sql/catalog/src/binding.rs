@@ -11,6 +11,7 @@ use pg::{
 
 use crate::{
     CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor, analyzer_catalog,
+    annotation::{self, AnnotationKind, WHOLE},
     changes::CatalogChanges,
     error::{SqlError, SqlResult},
     name::{PUBLIC_SCHEMA, quoted},
@@ -42,6 +43,8 @@ impl TableDescriptor {
         let conditions = self.checks.iter_mut().map(|check| &mut check.expr).chain(partition);
         texts.extend(conditions.map(|text| (TextKind::Expression, text)));
         texts.extend(self.family.partitioned_by.iter_mut().map(|text| (TextKind::PartitionKey, text)));
+        let expiration = self.family.annotations.get_mut(&annotation::key(AnnotationKind::TtlExpression, WHOLE));
+        texts.extend(expiration.map(|text| (TextKind::Expression, text)));
         texts
     }
 

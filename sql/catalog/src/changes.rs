@@ -104,6 +104,7 @@ impl CatalogChanges {
                 self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
             ),
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
+            (Feature::RowLevelTtl, self.put.iter().any(|table| table.ttl_expression().is_some())),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
             (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
             (Feature::ExtendedObjects, self.put_objects.iter().any(is_extended)),

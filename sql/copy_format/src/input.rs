@@ -149,6 +149,10 @@ impl Input {
     pub fn width(&self) -> usize {
         self.columns.len()
     }
+    /// Returns the number of the line that was read last, from 1.
+    pub fn line_number(&self) -> u64 {
+        self.line_number
+    }
     /// Returns whether the input is in the binary format.
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary

@@ -286,6 +286,7 @@ async fn remove(
     match entity {
         Entity::Table(table) => remove_table(pending, table)?,
         Entity::Column(table, at) => {
+            crate::table::ttl::check_column_unused(table, at, SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "drop")?;
             let kept_positions = Vec::from_iter((0..table.columns.len()).filter(|other| *other != at));
             pending.put(Arc::new(foreign_key::next(table).with_columns(&kept_positions)));
             alter::remap_referenced_columns(pending, table, &kept_positions);

@@ -34,6 +34,7 @@ pub mod object;
 pub mod partition;
 pub mod replication;
 pub mod savepoint;
+mod scan_job;
 pub mod table;
 pub mod type_name;
 pub mod upgrade;

@@ -4,8 +4,8 @@ use std::{future::Future, pin::Pin, time::Duration};
 
 use catalog::{Table, error::SqlResult, table_locks::Mode, types::FormatSettings};
 use table::{
-    constraint::{ConstraintState, foreign},
-    write::BulkWriter,
+    constraint::{ConstraintState, EventQueue, foreign},
+    write::LoadWriter,
 };
 
 use crate::trigger::TriggerQueue;
@@ -46,11 +46,14 @@ pub trait WriteBackend {
     /// Runs a foreign key action, such as ON DELETE CASCADE. The AFTER triggers that it causes are added to `queue`,
     /// and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
-    /// Begins a bulk load into `table`; `None` if the table or the statement does not allow one. `may_stage` also
-    /// allows loading into an existing, empty table. Set it only if the transaction commits right after this statement.
-    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>>;
-    /// Finishes the load, and makes its rows part of the transaction.
-    fn end_load(&self, writer: BulkWriter) -> SqlResult<()>;
+    /// Returns whether the statement runs inside of another one.
+    fn is_nested(&self) -> bool;
+    /// Begins a load of files into `table`; `None` if the table does not allow one. `may_stage` also allows loading
+    /// into an existing, empty table. Set it only if the transaction commits right after this statement.
+    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<LoadWriter>>;
+    /// Makes the rows of a finished load of files part of the transaction. Then runs their `checks`, because the
+    /// statement's own snapshot does not see these rows. The parent tables must be locked.
+    fn end_load(&self, checks: &mut EventQueue) -> SqlResult<()>;
 }
 
 impl dyn Backend + '_ {

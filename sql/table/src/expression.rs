@@ -73,6 +73,17 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
     }
 }
 
+/// Runs `work`, which evaluates several expressions for each of many rows. Outside a running statement, each change
+/// between two expressions would register their types with the thread again.
+pub async fn with_retained_types<T>(work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
+    let (names, mut work) = (Arc::new(ReferencedRoutines::default().names()?), std::pin::pin!(work));
+    std::future::poll_fn(|context| {
+        let _statement = Runtime::new(&DEFAULT_FACTS, &names, &NoHost);
+        work.as_mut().poll(context)
+    })
+    .await
+}
+
 /// A compiled SQL expression. It reads the columns of one table row, or no columns at all, as a default does.
 pub struct Expression {
     scalar: Scalar,
@@ -309,6 +320,19 @@ impl Expression {
         values::datum(value, self.result_type)
     }
 
+    /// Returns a function that does what [`Expression::eval`] does. It sets up the evaluation only once for many rows.
+    fn for_many_rows<'a>(&'a self, evaluator: &'a dyn Evaluator) -> impl FnMut(&[Datum]) -> SqlResult<Datum> {
+        let runtime = self.is_self_contained.then(|| Runtime::new(&DEFAULT_FACTS, &self.analyzer_catalog, &NoHost));
+        let mut registers = vec![Value::Null; self.input_columns.last().map_or(0, |(at, _)| at + 1)];
+        move |row| {
+            let Some(runtime) = &runtime else { return self.eval(row, evaluator) };
+            for (at, column_type) in &self.input_columns {
+                registers[*at] = values::value(&row[*at], *column_type)?;
+            }
+            values::datum(self.scalar.eval(&mut RowEnvironment::new(&registers, &[], runtime))?, self.result_type)
+        }
+    }
+
     fn compute(&self, registers: &[Value], session_snapshot: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
         let runtime = Runtime::new(session_snapshot, &self.analyzer_catalog, host);
         Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
@@ -415,6 +439,20 @@ impl Check {
     pub fn holds(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
         let condition = (*self.condition).as_ref().map_err(SqlError::clone)?;
         Ok(condition.eval(row, evaluator)? != Datum::Bool(false))
+    }
+
+    /// Returns a function that does what [`Check::holds`] does, but is faster for many rows.
+    pub fn for_many_rows<'a>(&'a self, evaluator: &'a dyn Evaluator) -> impl FnMut(&[Datum]) -> SqlResult<bool> {
+        let mut condition = (*self.condition).as_ref().map(|condition| condition.for_many_rows(evaluator));
+        move |row| match &mut condition {
+            Ok(condition) => Ok(!matches!(condition(row)?, Datum::Bool(false))),
+            Err(error) => Err(SqlError::clone(error)),
+        }
+    }
+
+    /// Returns the positions of the columns that the condition reads.
+    pub fn columns(&self) -> Vec<usize> {
+        self.condition.iter().flat_map(Expression::columns).collect()
     }
 
     /// Whether the condition calls a volatile user-defined function, which must see the statement's earlier writes.

@@ -152,6 +152,9 @@ pub enum Kind {
     Sequence,
     /// The register workload ([`Kind::Register`]) with so few writes that followers get read leases.
     ReadLease,
+    /// SQL statements that write many rows with run locks, beside small ones.
+    #[cfg(feature = "sql")]
+    LargeWrite,
 }
 
 /// All kinds of runs in this build.
@@ -200,6 +203,8 @@ pub const KINDS: &[Kind] = &[
     Kind::LinksOfFive,
     Kind::Sequence,
     Kind::ReadLease,
+    #[cfg(feature = "sql")]
+    Kind::LargeWrite,
 ];
 
 impl Kind {
@@ -226,7 +231,7 @@ impl Kind {
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
-            Kind::Warehouse => (faults::USUAL.to_vec(), TORMENT),
+            Kind::Warehouse | Kind::LargeWrite => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::Starved => (faults::OVERLOAD.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
@@ -344,6 +349,7 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
         }
         Kind::Migrations => run_sql_sessions::<Migrations>(kind, &world, settings),
         Kind::Warehouse => run_sql_sessions::<Warehouse>(kind, &world, settings),
+        Kind::LargeWrite => run_sql_sessions::<sql::LargeWriteWorkload>(kind, &world, settings),
         Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
         Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),

@@ -4,6 +4,7 @@
 //!   inbox wakes ──► turn ──► answers, messages          (at once)
 //!                    │ log write ──► append ┄ sync time ┄► LogWritten      one at a time, in order
 //!                    │ apply     ┄ apply time ┄► Applied                   one at a time, in order
+//!                    │   └ heavy tasks ┄ a longer time ┄► Applied          one at a time, in order
 //!                    │ upkeep    ┄ sync time ┄► engine synced, log purged ► UpkeepDone
 //!                    └ snapshots ┄ made ┄► SnapshotMade; taken step by step ┄► SnapshotTaken   one at a time
 //! ```
@@ -22,8 +23,10 @@ use prost::Message;
 use proto::{LogIndex, PD_REGION, Peer, PeerRole, RegionId, Term, wire};
 use raftstore::{
     Applier, Effects, Event, MonotonicClock, ReplicaStatus, Role, SnapshotDriver, StoreCore, StoreHandle, Transport,
+    apply::{ApplyRouter, is_heavy},
     effect::{ApplyResult, ApplyTask, ApplyWork, LogWrite, MergeStep, RegionChange, SnapshotTask},
     engine::Engine,
+    engine::run::RunIndex,
     log::LogEngine,
     snapshot::SnapshotInstaller,
 };
@@ -41,6 +44,10 @@ const WAKE_UP_MAX: Duration = Duration::from_micros(40);
 const SILENT_ELECTIONS: u32 = 3;
 /// The maximum simulated time for applying one batch of committed Raft entries.
 const APPLY_MAX: Duration = Duration::from_micros(300);
+/// The maximum simulated time for one task of the apply thread.
+const BACKGROUND_APPLY_MAX: Duration = Duration::from_millis(2);
+/// One in this many ordinary entries counts as heavy, because the workloads write few large ones.
+const HEAVY_EVERY: u64 = 8;
 /// The maximum time that creating a snapshot takes.
 const MAKE_MAX: Duration = Duration::from_millis(30);
 
@@ -67,6 +74,9 @@ struct HostState {
     has_alarm: bool,
     queued_applies: Vec<ApplyTask>,
     applying: bool,
+    router: ApplyRouter,
+    /// The queue of the simulated apply thread, which is working on the first task.
+    background_applies: VecDeque<ApplyTask>,
     /// The task queues of the store's two simulated snapshot threads. One creates and sends snapshots, the other
     /// applies them.
     snapshot_queues: [SnapshotQueue; 2],
@@ -101,6 +111,8 @@ impl StoreHost {
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
         let rng = drivers.rng.clone();
         let busy = HostState {
+            router: ApplyRouter::new(core.config()),
+            background_applies: VecDeque::new(),
             core,
             turn_is_due: false,
             queued_writes: Vec::new(),
@@ -303,21 +315,75 @@ impl StoreHost {
             busy.rng.random_range(Duration::ZERO..APPLY_MAX)
         };
         self.schedule(after, "apply", 0, |host| {
-            let tasks = std::mem::take(&mut host.state.lock().queued_applies);
-            for task in &tasks {
-                host.check_applied_entries(task);
+            let (inline, was_idle) = {
+                let mut state = host.state.lock();
+                let (tasks, was_idle) = (std::mem::take(&mut state.queued_applies), state.router.is_idle());
+                // Each store picks other entries. CommitMerge has a context, and must stay light.
+                let is_picked = |index: u64| (index + host.handle.store().0).is_multiple_of(HEAVY_EVERY);
+                let routed = state.router.route(tasks, |e| is_heavy(e) || (e.context.is_empty() && is_picked(e.index)));
+                state.background_applies.extend(routed.background);
+                state.applying = false;
+                (routed.inline, was_idle)
+            };
+            if was_idle {
+                host.schedule_background_apply();
+            } else {
+                host.drivers.world.count("applies beside the apply thread", inline.len() as u64);
             }
-            let applied = host.applier.run(tasks).expect("what is committed applies");
-            if applied.iter().any(includes_merge) {
-                host.drivers.raft_checker.merged(host.handle.store());
+            if !inline.is_empty() {
+                host.apply(inline);
             }
-            for marked in host.applier.take_marked() {
-                host.handle.keep_verified(marked.hash());
-            }
-            host.state.lock().applying = false;
-            host.handle.complete(Event::Applied(applied));
-            host.schedule_apply();
         });
+    }
+
+    /// Schedules the end of the simulated apply thread's next task, if it has one.
+    fn schedule_background_apply(self: &Arc<Self>) {
+        if self.state.lock().router.is_idle() {
+            return;
+        }
+        let after = self.state.lock().rng.random_range(Duration::ZERO..BACKGROUND_APPLY_MAX);
+        self.schedule(after, "background apply", 0, |host| {
+            let task = {
+                let state = &mut *host.state.lock();
+                state.router.finish_oldest(&mut state.queued_applies);
+                state.background_applies.pop_front().expect("the router has counted it")
+            };
+            host.apply(vec![task]);
+            host.schedule_background_apply();
+        });
+    }
+
+    fn apply(&self, tasks: Vec<ApplyTask>) {
+        tasks.iter().for_each(|task| self.check_applied_entries(task));
+        let old_runs = self.runs();
+        let applied = self.applier.run(tasks).expect("what is committed applies");
+        applied.iter().for_each(|result| self.check_runs_at_splits(result, &old_runs));
+        if applied.iter().any(includes_merge) {
+            self.drivers.world.count("merges beside runs", u64::from(!old_runs.is_empty()));
+            self.drivers.raft_checker.merged(self.handle.store());
+        }
+        for marked in self.applier.take_marked() {
+            self.handle.keep_verified(marked.hash());
+        }
+        self.handle.complete(Event::Applied(applied));
+    }
+
+    fn runs(&self) -> RunIndex {
+        self.handle.engine_snapshot().runs().clone()
+    }
+
+    /// Fails the simulation if a split has left a run lock across a new border.
+    fn check_runs_at_splits(&self, result: &ApplyResult, old_runs: &RunIndex) {
+        let ApplyResult::Entries { outcomes, .. } = result else { return };
+        for outcome in outcomes {
+            let Some(Ok(RegionChange::Split { regions, .. })) = &outcome.change else { continue };
+            for border in regions[1..].iter().map(|region| &region.range.start) {
+                self.drivers.world.count("runs cut", old_runs.depth(border, border) as u64);
+                if self.runs().depth(border, border) > 0 {
+                    self.drivers.world.fail(format!("a run crosses the border {border:?}"));
+                }
+            }
+        }
     }
 
     /// Begins the next queued task of one of the store's simulated Raft snapshot threads.
@@ -350,6 +416,7 @@ impl StoreHost {
                 false => host.install_snapshot(thread, taking),
                 true => {
                     host.drivers.world.count("snapshots", 1);
+                    host.drivers.world.count("snapshots beside runs", u64::from(!host.runs().is_empty()));
                     host.snapshots.taken(&taking);
                     host.finish_snapshot_task(thread);
                 }

@@ -65,6 +65,36 @@ async fn unordered_loads_of_several_chunks_are_merged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schema_changes_see_each_row_of_a_large_table() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "CREATE TABLE p (a int8, b int, UNIQUE (b, a))").await;
+    rows(&client, "INSERT INTO p SELECT g, -g FROM generate_series(0, 2999) g UNION ALL SELECT 1, NULL").await;
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY, a int, b int)").await;
+    rows(&client, "INSERT INTO t SELECT g, g % 3000, -g % 3000 FROM generate_series(1, 9000) g").await;
+    let key = "ADD FOREIGN KEY (a, b) REFERENCES p (a, b) MATCH FULL";
+    let changes = [(key, "23503"), ("ADD CHECK (a <> 1 OR b IS NOT NULL)", "23514"), ("ALTER b SET NOT NULL", "23502")];
+    // The scan turns from rows to column blocks after row 2048.
+    for (id, end) in [(2048, "COMMIT"), (2049, "COMMIT"), (9000, "COMMIT"), (8000, "SELECT")] {
+        for (change, state) in changes {
+            rows(&client, &format!("BEGIN; UPDATE t SET a = 1, b = NULL WHERE id = {id}; {end}")).await;
+            assert_eq!(refusal(&client, &format!("ALTER TABLE t {change}")).await, state, "{change}, row {id}");
+            rows(&client, "ROLLBACK").await;
+        }
+        rows(&client, &format!("UPDATE t SET a = 1, b = -1 WHERE id = {id}")).await;
+    }
+    rows(&client, "BEGIN; DELETE FROM p WHERE a = 2999").await;
+    assert_eq!(refusal(&client, &format!("ALTER TABLE t {key}")).await, "23503");
+    rows(&client, "ROLLBACK").await;
+    rows(&client, &format!("ALTER TABLE t {key}; CREATE INDEX ON t (b); SET enable_seqscan = off")).await;
+    assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM t WHERE b = -1").await, "7|30100");
+    rows(&client, "ALTER TABLE t ALTER id TYPE int8").await;
+    let jobs = "SELECT string_agg(kind, ', ' ORDER BY job_id) FROM flaredb.jobs \
+        WHERE state = 'succeeded' AND done = 9000 AND kind <> 'statistics'";
+    assert_eq!(rows(&client, jobs).await, "validation, index build, table rewrite");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_of_column_blocks_see_every_change() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
@@ -105,8 +135,15 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=63_000).await.unwrap();
     rows(&client, "COMMIT").await;
-    let built = block_bytes().await;
-    assert!((5e5..8e5).contains(&built), "{built}");
+    let built = wait::until("all blocks are built", Duration::from_secs(60), || async {
+        let built = block_bytes().await;
+        anyhow::ensure!(built > 5e5, "{built}");
+        // The query waits for no build, but adds any block that is still missing.
+        rows(&client, "SELECT sum(id), sum(n) FROM t").await;
+        Ok(block_bytes().await)
+    })
+    .await;
+    assert!(built < 8e5, "{built}");
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
     assert_eq!(block_bytes().await, built, "a new block would have only the column n");

@@ -453,6 +453,8 @@ impl CommitDriver {
         let secondaries =
             if lists_others { self.mutations[1..].iter().map(|m| m.key.clone()).collect() } else { Vec::new() };
         let request = PrewriteRequest {
+            allows_runs: protocol == Protocol::TwoPc
+                && self.job.client.min_run_keys().is_some_and(|least| run.len() >= least),
             mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
             start_ts: self.job.start_ts.0,

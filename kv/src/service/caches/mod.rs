@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use proto::{Cf, KeyRange, Timestamp};
 use raftstore::{
     RegionSnapshot, Target,
-    engine::{Observer, WriteOp},
+    engine::{Observer, WriteOp, run::Run},
 };
 use smallvec::SmallVec;
 
@@ -29,7 +29,7 @@ use crate::{
     feed::index::FeedIndex,
     graphs::{GraphCache, RecentVersions},
     mvcc::Reader,
-    planted::Planted,
+    planted::{Planted, PlantedSlot},
     row_cache::RowCache,
 };
 
@@ -63,9 +63,17 @@ pub(super) struct Caches {
     /// The highest commit timestamp of the user rows that were written to the engine.
     pub(super) max_commit_ts: AtomicU64,
     pub(super) decided_commits: std::sync::Arc<super::decided_commits::DecidedCommits>,
+    pub(super) planted_bug: std::sync::OnceLock<PlantedSlot>,
 }
 
 impl Caches {
+    /// Drops the cached blocks, graphs and rows of `range`.
+    pub(super) fn forget(&self, range: &KeyRange) {
+        self.blocks.lock().forget(range);
+        self.graphs.lock().forget(range);
+        self.rows.write().forget(range);
+    }
+
     /// Takes the memory of the graphs from the column blocks, and lends the row cache what neither uses now.
     pub(super) fn rebalance(&self) {
         let graph_bytes = self.graphs.lock().bytes();
@@ -91,6 +99,11 @@ impl Observer for Caches {
 
     fn written(&self, ops: &[WriteOp]) {
         self.feed.lock().after_write(ops);
+        if self.planted_bug.get().is_some_and(|slot| slot.has(Planted::CachesSkipRuns))
+            && ops.iter().any(|op| Run::written_by(op).is_some())
+        {
+            return;
+        }
         let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| key_bounds(run)).flatten()));
         let runs = SmallVec::<[_; 1]>::from_iter(runs);
         let mut blocks = self.blocks.lock();
@@ -109,14 +122,13 @@ impl Observer for Caches {
         }
     }
 
-    fn ingested(&self, range: &KeyRange) {
-        self.blocks.lock().forget(range);
-        self.graphs.lock().forget(range);
-        self.rows.write().forget(range);
+    fn ingested(&self, file: &proto::wire::Ingest) {
+        self.forget(&file.range());
+        self.feed.lock().on_file_ingested(Timestamp(file.version_ts));
     }
 
     fn restored(&self, range: &KeyRange) {
-        self.ingested(range);
+        self.forget(range);
         self.feed.lock().on_snapshot_applied(range);
     }
 }
@@ -125,6 +137,7 @@ impl Observer for Caches {
 fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     let mut keys = ops.iter().map(|op| match op {
         WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
+        WriteOp::Put(Cf::Lock, key, record) if raftstore::engine::run::user_key(key, record).is_some() => None,
         WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
         WriteOp::DeleteRange(..) => None,
     });

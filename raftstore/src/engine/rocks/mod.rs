@@ -5,6 +5,7 @@
 //! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
 mod integrity;
+mod reclaim;
 
 use std::{
     fs,
@@ -30,9 +31,11 @@ use super::{
     ledger::FileChecksum,
     part_name,
     parts::{self, PartWriter},
+    run::{RunIndex, RunTracker},
 };
 use crate::damage::{DamageSlot, Severity};
 use integrity::StateLedger;
+use reclaim::SpaceReclaimer;
 
 /// RocksDB's memory and thread settings. The defaults let three processes fit on a small machine.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +88,10 @@ const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 /// A RocksDB option that records a checksum of each whole SST file in the manifest.
 const FILE_CHECKSUMS: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFactory";
 
+/// A RocksDB option that turns write groups off. They would save no sync here, and a small batch of the store loop
+/// would wait for a large one of the apply thread that came after it.
+const NO_WRITE_GROUPS: &str = "max_write_batch_group_size_bytes=1";
+
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
@@ -104,6 +111,10 @@ pub struct RocksEngine {
     files: Arc<DiskFiles>,
     scratch_files: Arc<AtomicU64>,
     observer: Arc<ObserverSlot>,
+    runs: Arc<RunTracker>,
+    /// The keys whose runs could not be read at the start. Reads of their locks fail.
+    unreadable_locks: Option<Arc<KeyRange>>,
+    reclaimer: Arc<SpaceReclaimer>,
     ledger: Option<Arc<StateLedger>>,
     damage: Arc<DamageSlot>,
 }
@@ -145,14 +156,19 @@ impl RocksEngine {
             fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
         }
         fs::create_dir(&scratch).map_err(|e| file_error(&scratch, &e))?;
-        Ok(RocksEngine {
+        let engine = RocksEngine {
+            runs: Arc::default(),
+            unreadable_locks: None,
             db: Arc::new(db),
             scratch_files: Arc::default(),
             observer: Arc::default(),
+            reclaimer: Arc::default(),
             files: Arc::new(DiskFiles::open(&directory.join(FILES))?),
             ledger,
             damage,
-        })
+        };
+        let unreadable_locks = engine.runs.load_around_damage(&*engine.snapshot())?.map(Arc::new);
+        Ok(RocksEngine { unreadable_locks, ..engine })
     }
 
     /// Returns the checksums of the SST files, and brings those of RocksDB's other files up to date in the ledger.
@@ -186,7 +202,10 @@ impl RocksEngine {
 }
 
 fn database_options(options: RocksOptions) -> Options {
-    let mut db = Options::default().get_options_from_string(FILE_CHECKSUMS).expect("RocksDB has the option");
+    let settings = [FILE_CHECKSUMS, NO_WRITE_GROUPS].join(";");
+    let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
+    // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
+    db.set_enable_write_thread_adaptive_yield(false);
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
@@ -272,8 +291,6 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
             family.set_memtable_prefix_bloom_ratio(0.05);
             family.set_memtable_whole_key_filtering(true);
             family.set_write_buffer_size(memtable_bytes / 2);
-            // Compression does not pay off, because locks are deleted soon after they are flushed.
-            family.set_compression_type(DBCompressionType::None);
         }
         Cf::Meta => family.set_write_buffer_size(4 << 20),
     }
@@ -327,6 +344,10 @@ fn cf_handle(db: &DB, cf: Cf) -> Result<&ColumnFamily, EngineError> {
     db.cf_handle(name).ok_or_else(|| EngineError::Corrupt(format!("column family {name} is missing")))
 }
 
+fn int_property(db: &DB, cf: Cf, name: &str) -> Result<u64, EngineError> {
+    Ok(db.property_int_value_cf(cf_handle(db, cf)?, name).map_err(engine_error)?.unwrap_or(0))
+}
+
 /// Returns the keys of a range that holds little data; `None` for a larger range, or if it cannot be read.
 ///
 /// Such a range is deleted key by key. RocksDB keeps each range tombstone in memory, outside of its caches, until a
@@ -354,7 +375,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
 
 impl Engine for RocksEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(RocksSnapshot::new(self.db.clone(), self.damage.clone()))
+        Arc::new(self.runs.with_index(|runs| RocksSnapshot::new(self, runs)))
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
@@ -374,15 +395,24 @@ impl Engine for RocksEngine {
                         .filter(|_| !batch.ops[..position].iter().any(is_put_in_range))
                     {
                         Some(keys) => keys.iter().for_each(|key| writes.delete_cf(family, key)),
-                        None => writes.delete_range_cf(family, range.start, range.end),
+                        None => {
+                            writes.delete_range_cf(family, range.start, range.end);
+                            self.reclaimer.note_range_deletion(*cf);
+                        }
                     }
                 }
             }
         }
         self.observer.before_write(&batch.ops);
+        self.runs.before_write(&batch.ops);
         self.db.write(writes).map_err(damage_reporter(&self.damage))?;
+        self.runs.after_write(&batch.ops);
         self.observer.after_write(&batch.ops);
         Ok(())
+    }
+
+    fn run_tracker(&self) -> &RunTracker {
+        &self.runs
     }
 
     fn observer(&self) -> &ObserverSlot {
@@ -417,8 +447,7 @@ impl Engine for RocksEngine {
         let mut debt = 0;
         for (cf, _) in CF_NAMES {
             for (property, (low, high)) in measures {
-                let value =
-                    self.db.property_int_value_cf(self.cf_handle(cf)?, property).map_err(engine_error)?.unwrap_or(0);
+                let value = int_property(&self.db, cf, property)?;
                 debt = debt.max((value.clamp(low, high) - low) * 100 / (high - low));
             }
         }
@@ -432,13 +461,17 @@ impl Engine for RocksEngine {
         }
     }
 
-    fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
-        let range = [Range::new(start, end_key(end))];
-        let mut total = 0;
-        for cf in [Cf::Data, Cf::Lock] {
-            total += self.db.get_approximate_sizes_cf(self.cf_handle(cf)?, &range).iter().sum::<u64>();
-        }
-        Ok(total)
+    fn family_size(&self, cf: Cf, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
+        Ok(self.db.get_approximate_sizes_cf(self.cf_handle(cf)?, &[Range::new(start, end_key(end))]).iter().sum())
+    }
+
+    fn files_version(&self) -> u64 {
+        let version = |cf| int_property(&self.db, cf, "rocksdb.current-super-version-number").unwrap_or(0);
+        version(Cf::Data) + version(Cf::Lock)
+    }
+
+    fn reclaim_space(&self) -> Result<(), EngineError> {
+        self.reclaimer.flush_deletions(&self.db)
     }
 
     fn files(&self) -> &dyn Files {
@@ -506,20 +539,32 @@ impl PartWriter for SstFile<'_> {
 struct RocksSnapshot {
     // This field must be declared before `db`, so that the snapshot is dropped before the database that it borrows.
     snapshot: SnapshotWithThreadMode<'static, DB>,
+    runs: RunIndex,
+    unreadable_locks: Option<Arc<KeyRange>>,
     db: Arc<DB>,
     damage: Arc<DamageSlot>,
 }
 
 impl RocksSnapshot {
     #[allow(unsafe_code)]
-    fn new(db: Arc<DB>, damage: Arc<DamageSlot>) -> Self {
+    fn new(engine: &RocksEngine, runs: RunIndex) -> Self {
+        let (db, damage, unreadable_locks) =
+            (engine.db.clone(), engine.damage.clone(), engine.unreadable_locks.clone());
         let snapshot = db.snapshot();
         // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
         // longer than `self.snapshot` (fields drop in order). The 'static never leaves this struct.
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        RocksSnapshot { snapshot, db, damage }
+        RocksSnapshot { snapshot, runs, unreadable_locks, db, damage }
+    }
+
+    /// Fails if a read of `cf` `touches` keys whose runs are unknown.
+    fn check_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
+        match cf == Cf::Lock && self.unreadable_locks.as_deref().is_some_and(touches) {
+            true => Err(EngineError::Corrupt("a block of locks is damaged".into())),
+            false => Ok(()),
+        }
     }
 
     fn cursor_with<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
@@ -532,13 +577,23 @@ impl RocksSnapshot {
 }
 
 impl Snapshot for RocksSnapshot {
+    fn runs(&self) -> &RunIndex {
+        &self.runs
+    }
+
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.check_readable(cf, |range| range.contains(key))?;
         let value =
             self.snapshot.get_pinned_cf(cf_handle(&self.db, cf)?, key).map_err(damage_reporter(&self.damage))?;
         Ok(value.map(|v| Bytes::copy_from_slice(&v)))
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
+        if let Err(error) =
+            self.check_readable(cf, |range| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some())
+        {
+            return Box::new(RocksCursor { iterator: Err(error), damage: &self.damage });
+        }
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         options.set_iterate_lower_bound(lower);

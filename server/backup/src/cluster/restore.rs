@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use catalog::{
+    descriptor::record,
     error::{SqlError, SqlResult, SqlState},
     object,
     role::LAST_SYSTEM_OID,
@@ -65,8 +66,13 @@ async fn is_cluster_empty(txn: &Txn) -> SqlResult<bool> {
 }
 
 /// Returns a catalog record as it is restored. Subscriptions are disabled, because the original cluster may still use
-/// their slots.
+/// their slots. Row-level TTL is paused.
 fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
+    if system_table(key) == Some(store::DESCRIPTORS)
+        && let Some(table) = record::decode(value)?.with_ttl_paused()
+    {
+        return Ok(record::encode(&table));
+    }
     let object = (system_table(key) == Some(store::OBJECTS)).then(|| object::decode(value)).transpose()?;
     Ok(match object.filter(|object| object.subscription().is_some()) {
         Some(object) => object::encode(&subscription::disabled(&object)),

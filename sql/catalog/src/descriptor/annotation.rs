@@ -80,6 +80,8 @@ pub enum AnnotationKind {
     /// The names that the columns of an index had at its creation, separated by [`NAME_SEPARATOR`]. It is set when one
     /// of them is renamed, because an index keeps the old names. The primary key's `part` is [`WHOLE`].
     IndexColumnNames = 83,
+    /// The bound expression for the time at which a row expires; see [`crate::descriptor::ttl`].
+    TtlExpression = 120,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a
@@ -89,7 +91,7 @@ pub const WHOLE: u32 = 0;
 /// The separator in a list of names, which no name can contain.
 pub const NAME_SEPARATOR: &str = "\0";
 
-fn key(topic: AnnotationKind, part: u32) -> u64 {
+pub(crate) fn key(topic: AnnotationKind, part: u32) -> u64 {
     (topic as u64) << 32 | u64::from(part)
 }
 

@@ -9,6 +9,7 @@ pub mod record;
 pub mod relationships;
 pub(crate) mod table_history;
 pub(crate) mod table_merge;
+pub mod ttl;
 
 use std::sync::Arc;
 
@@ -392,7 +393,7 @@ impl TableDescriptor {
             family: TableRelationships::default(),
         }
     }
-    /// Returns the SQL text of all expressions in the table's columns, constraints, indexes and partitioning.
+    /// Returns the SQL text of all expressions in the table's columns, constraints, indexes, partitioning and TTL.
     pub fn expressions(&self) -> impl Iterator<Item = &str> {
         let columns = self.columns.iter().flat_map(|column| column.default.iter().chain(&column.generated));
         let checks = self.checks.iter().map(|check| &check.expr);
@@ -402,7 +403,7 @@ impl TableDescriptor {
             .flat_map(|index| index.keys.iter().map(|key| &key.expr).chain(&index.predicate));
         let partitions =
             self.family.partitioned_by.iter().chain(self.family.partition.iter().map(|member| &member.constraint));
-        columns.chain(checks).chain(keys).chain(partitions).map(String::as_str)
+        columns.chain(checks).chain(keys).chain(partitions).map(String::as_str).chain(self.ttl_expression())
     }
     /// Keeps only the columns at the positions `kept_positions`, and drops the indexes and foreign keys that use other
     /// columns. The caller must keep the key columns or set a new key.

@@ -18,6 +18,7 @@ pub mod binary;
 pub mod cache;
 pub mod datetime;
 pub mod datum;
+mod iso_time;
 pub mod numeric;
 pub mod opaque;
 pub mod text;

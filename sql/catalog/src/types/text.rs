@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, opaque, values};
+use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, Text, binary, iso_time, opaque, values};
 use crate::error::{SqlError, SqlResult, SqlState};
 
 /// Longest identifier, in bytes.
@@ -61,9 +61,10 @@ pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> S
         PgType::Text | PgType::Varchar | PgType::Bpchar | PgType::Unknown => Datum::Text(text.clone()),
         PgType::Name => Datum::Text(text.truncated(floor_char_boundary(str, MAX_NAME_BYTES))),
         PgType::Bytea => plain(pg::oid::BYTEA)?,
-        PgType::Date | PgType::Timestamp | PgType::TimestampTz => {
-            values::datum(opaque::input(text, pg_type.plain(), settings)?, pg_type.plain())?
-        }
+        PgType::Date | PgType::Timestamp | PgType::TimestampTz => match iso_time::parse(str, pg_type) {
+            Some(datum) => datum,
+            None => values::datum(opaque::input(text, pg_type.plain(), settings)?, pg_type.plain())?,
+        },
         PgType::Uuid => plain(pg::oid::UUID)?,
         PgType::Oid | PgType::Regclass | PgType::Regtype => plain(pg::oid::OID)?,
         PgType::Void => Datum::Null,

@@ -171,16 +171,7 @@ async fn check_rows(
     check: &CheckDescriptor,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let reader = transaction.reader(gateway, &[table]).await?;
-    transaction
-        .guard
-        .run(validate::check(
-            &reader,
-            table,
-            &Check::new(&pending.catalog.saying(table, &check.expr), check),
-            transaction.evaluator,
-        ))
-        .await
+    validate::check(gateway, transaction, table, &Check::new(&pending.catalog.saying(table, &check.expr), check)).await
 }
 
 async fn add_check(

@@ -1,24 +1,25 @@
 //! Validates existing rows against a new constraint. The functions read through a transaction that sees all committed
-//! rows, from [`super::DdlTransaction::reader`].
+//! rows, from [`super::DdlTransaction::reader`]. They read only the constraint's columns, from column blocks where
+//! that pays ([`FullScan`]).
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,
     types::Datum,
 };
 use gateway::Gateway;
-use kv::{ScanOptions, Txn};
+use kv::{JobKind, ScanOptions, Txn};
 use table::{
-    codec::TableCodec,
     constraint::{
-        foreign::{orphan, orphans},
+        foreign::{AntiJoin, orphan},
         unique::all_distinct,
     },
-    expression::{Check, SharedEvaluator},
+    expression::Check,
+    read::full_scan::FullScan,
     write::target::{contains_null, violated_by_some_row},
 };
 
 use super::DdlTransaction;
-use crate::index::not_created;
+use crate::{index::not_created, scan_job::ScanJob};
 
 /// Validates a foreign key. Fails with 23503 for a row whose referenced row does not exist.
 pub async fn foreign_key(
@@ -45,15 +46,21 @@ pub async fn first_orphan(
 ) -> SqlResult<Option<Vec<Datum>>> {
     let holders = catalog.holders(key)?;
     let read = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
-    let (txn, codec) = (transaction.reader(gateway, &read).await?, TableCodec::new(child));
-    let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
-    while let Some(page) = transaction.guard.run(async { Ok(scan.next_page().await?) }).await? {
-        let rows = page.rows.iter().map(|(key, value)| codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
-        if let Some(values) = orphans(|_| &txn, catalog, child, parent, key, &rows).await?.into_iter().next() {
-            return Ok(Some(values));
+    let txn = transaction.reader(gateway, &read).await?;
+    let search = Box::pin(async {
+        let mut join = AntiJoin::new(&txn, catalog, child, parent, key)?;
+        let mut scan = FullScan::new(&txn, child, &key.columns, false);
+        let mut job = ScanJob::new(gateway, child, JobKind::Validation);
+        while let Some(rows) = scan.next_batch().await? {
+            if let Some(values) = join.first_orphan(&mut scan, rows).await? {
+                return Ok(Some(values));
+            }
+            job.advance(rows).await?;
         }
-    }
-    Ok(None)
+        job.succeed();
+        Ok(None)
+    });
+    transaction.guard.run(search).await
 }
 
 /// Checks a deferrable unique index for duplicates, which its key encoding does not prevent. Fails with 23505 for a
@@ -67,31 +74,44 @@ pub async fn unique(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -
 }
 
 /// Validates a CHECK constraint. Fails with 23514 for a row that violates it.
-pub async fn check(txn: &Txn, table: &Table, check: &Check, evaluator: SharedEvaluator<'_>) -> SqlResult<()> {
-    let codec = TableCodec::new(table);
-    let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            if !check.holds(&codec.decode(&key, &value)?, &evaluator)? {
-                return Err(violated_by_some_row(table, &check.name));
-            }
-        }
-    }
-    Ok(())
+pub async fn check(gateway: &Gateway, transaction: &DdlTransaction<'_>, table: &Table, check: &Check) -> SqlResult<()> {
+    let test = |batch: &FullScan| {
+        let mut holds = check.for_many_rows(&transaction.evaluator);
+        batch.for_each_row(&mut |_, row| {
+            holds(row)?.then_some(()).ok_or_else(|| violated_by_some_row(table, &check.name))
+        })
+    };
+    test_batches(gateway, transaction, table, &check.columns(), &test).await
 }
 
 /// Fails with 23502 for a row with a NULL in a column.
-pub async fn not_null(txn: &Txn, table: &Table, at: usize) -> SqlResult<()> {
-    let codec = TableCodec::new(table);
-    let mut scan = txn.scan(ScanOptions { range: table.rows(), ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            if codec.decode(&key, &value)?[at].is_null() {
-                return Err(contains_null(table, at));
-            }
+pub async fn not_null(gateway: &Gateway, transaction: &DdlTransaction<'_>, table: &Table, at: usize) -> SqlResult<()> {
+    let test = |batch: &FullScan| {
+        batch.for_each_row(&mut |_, row| if row[at].is_null() { Err(contains_null(table, at)) } else { Ok(()) })
+    };
+    test_batches(gateway, transaction, table, &[at], &test).await
+}
+
+/// Scans some columns of a table, and calls `test` for each batch of rows.
+async fn test_batches(
+    gateway: &Gateway,
+    transaction: &DdlTransaction<'_>,
+    table: &Table,
+    columns: &[usize],
+    test: &(dyn Fn(&FullScan) -> SqlResult<()> + Sync),
+) -> SqlResult<()> {
+    let txn = transaction.reader(gateway, &[table]).await?;
+    let tests = Box::pin(async {
+        let mut scan = FullScan::new(&txn, table, columns, false);
+        let mut job = ScanJob::new(gateway, table, JobKind::Validation);
+        while let Some(rows) = scan.next_batch().await? {
+            test(&scan)?;
+            job.advance(rows).await?;
         }
-    }
-    Ok(())
+        job.succeed();
+        Ok(())
+    });
+    transaction.guard.run(tests).await
 }
 
 /// Fails with 23502 if the table has any row, because that row would have NULL in the new column `at`.

@@ -18,11 +18,11 @@ use catalog::{
     types::Datum,
 };
 use gateway::{Gateway, thread::yield_now};
-use kv::{CommitOptions, CommitTsFloor, Scan, ScanOptions, SortedRunBuilder, Txn};
+use kv::{CommitOptions, CommitTsFloor, JobKind, ScanOptions, SortedRunBuilder, Txn};
 use proto::{KeyRange, Timestamp};
 use table::{
-    codec::{Entry, IndexCodec, TableCodec, row::StoredValue},
-    read::bounds::prefix_end,
+    codec::{Entry, IndexCodec},
+    read::{bounds::prefix_end, full_scan::FullScan},
     write::{
         Target,
         loader::{CHUNK_BYTES, Loader},
@@ -30,10 +30,8 @@ use table::{
 };
 
 use super::{not_created, reindex::Rebuild};
-use crate::constraint::DdlTransaction;
+use crate::{constraint::DdlTransaction, scan_job::ScanJob};
 
-/// Bytes requested per scan call: the most that a store returns.
-const PAGE_BYTES: u64 = 4 << 20;
 /// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
 /// How long a backfill batch is retried while it conflicts with concurrent writers.
@@ -58,19 +56,25 @@ pub async fn load(
         unique,
         CHUNK_BYTES,
     );
-    let (mut reading, mut has_entries) = (BackfillScan::new(table, index, reader), false);
-    while let Some(entries) = reading.next_entries(transaction).await? {
-        if !has_entries && !entries.is_empty() {
+    let (mut scan, mut has_entries) = (FullScan::new(reader, table, &index.input_columns(), true), false);
+    let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
+    while let Some(rows) = scan.next_batch().await? {
+        let (had_entries, mut is_full) = (has_entries, false);
+        scan.for_each_entry(&index, &transaction.evaluator, &mut |key, value| {
+            (has_entries, is_full) = (true, loader.push(key, value));
+        })?;
+        if has_entries && !had_entries {
             gateway.note_garbage(garbage).await?;
-            has_entries = true;
         }
-        for entry in entries {
-            if loader.push(&entry.key, &entry.value) {
-                loader.advance().await.map_err(not_created)?;
-            }
+        if is_full {
+            loader.advance().await.map_err(not_created)?;
         }
+        transaction.backend.progresses(rows, 0);
+        job.advance(rows).await?;
     }
-    loader.finish().await.map(|()| has_entries).map_err(not_created)
+    loader.finish().await.map_err(not_created)?;
+    job.succeed();
+    Ok(has_entries)
 }
 
 /// Bulk-loads a new index so that `older`, the transaction that creates it, can use it at once. For that, the entries
@@ -89,9 +93,11 @@ pub async fn load_at(
 ) -> SqlResult<bool> {
     let mut runs = Vec::new();
     for txn in [reader, older] {
-        let (mut reading, mut entries) = (BackfillScan::new(table, index.clone(), txn), SortedRunBuilder::default());
-        while let Some(more) = reading.next_entries(transaction).await? {
-            more.iter().for_each(|entry| entries.push(&entry.key, &entry.value));
+        let mut scan = FullScan::new(txn, table, &index.input_columns(), true);
+        let mut entries = SortedRunBuilder::default();
+        while scan.next_batch().await?.is_some() {
+            yield_now().await;
+            scan.for_each_entry(index, &transaction.evaluator, &mut |key, value| entries.push(key, value))?;
             if entries.bytes() >= CHUNK_BYTES {
                 return Ok(false);
             }
@@ -107,49 +113,6 @@ pub async fn load_at(
     Ok(older.load_at(snapshot, now).await.map(|()| true)?)
 }
 
-/// A table scan that turns rows into index entries.
-struct BackfillScan {
-    table_codec: TableCodec,
-    index_codec: IndexCodec,
-    /// For each column of the table, whether the index needs it decoded.
-    wanted_columns: Vec<bool>,
-    row: Vec<Datum>,
-    scan: Scan,
-}
-
-impl BackfillScan {
-    fn new(table: &Table, index: IndexCodec, reader: &Txn) -> Self {
-        let scan =
-            reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() }).untracked();
-        let columns = &index.descriptor.columns;
-        let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
-        let wanted_columns = (0..table.columns.len()).map(is_wanted).collect();
-        let (rows, row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
-        BackfillScan { table_codec: rows, index_codec: index, wanted_columns, row, scan }
-    }
-
-    /// Scans the next batch of rows and returns their index entries; `None` at the end of the table.
-    async fn next_entries(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
-        let Some(page) = self.scan.next_page().await? else { return Ok(None) };
-        // A scan that never has to wait would otherwise not notice a cancel until it ends.
-        yield_now().await;
-        transaction.backend.progresses(page.rows.len(), 0);
-        let mut entries = Vec::with_capacity(page.rows.len());
-        for (key, value) in page.rows {
-            // NULLs are not stored, so decoding would leave the previous row's values in their place.
-            self.row.fill(Datum::Null);
-            self.table_codec.decode_into(
-                &key,
-                StoredValue::Shared(&value),
-                Some(&self.wanted_columns),
-                &mut self.row,
-            )?;
-            entries.extend(self.index_codec.entries(&self.row, &key, &transaction.evaluator)?);
-        }
-        Ok(Some(entries))
-    }
-}
-
 /// Backfills an index in batches while others write. The index is not public yet, but all writers maintain it.
 pub async fn beside_writers(
     gateway: &Gateway,
@@ -163,17 +126,21 @@ pub async fn beside_writers(
         (Rebuild { target: &target, index: codec, evaluator: transaction.evaluator }, table.rows());
     let clock = &gateway.config().clock;
     let (mut rows, mut since) = (BATCH_ROWS, clock.now());
+    let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     loop {
-        yield_now().await;
         match fill_batch(gateway, rebuild, &rest, rows).await {
             // The backfill is done, but a unique index may still lack an entry. Two duplicate rows share one entry key,
             // so a writer that deleted one row may have deleted the other's entry. Check the index and repair it.
             Ok(None) if codec.descriptor.unique => {
-                return Box::pin(rebuild.beside_writers(gateway)).await;
+                return Box::pin(rebuild.beside_writers(gateway)).await.map(|()| job.succeed());
             }
-            Ok(None) => return Ok(()),
+            Ok(None) => {
+                job.succeed();
+                return Ok(());
+            }
             Ok(Some((last, count))) => {
                 transaction.backend.progresses(count, 0);
+                job.advance(count).await?;
                 // Continue after the row `last`. No row key is a prefix of another, so `prefix_end` skips no other row.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
                 (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());

@@ -160,13 +160,10 @@ async fn check_rows(
     }
     let described = CheckDescriptor::unnamed(binding::rename_column(condition, "value", &column.name)?);
     let check = Check::new(&catalog.saying(table, &described.expr), &described);
-    let reader = place.transaction.reader(place.gateway, &[table]).await?;
-    place.transaction.guard.run(validate::check(&reader, table, &check, place.transaction.evaluator)).await.map_err(
-        |error| match error.sqlstate {
-            SqlState::CHECK_VIOLATION => {
-                SqlError::new(state, format!("column \"{}\" of table \"{}\" contains {found}", column.name, table.name))
-            }
-            _ => error,
-        },
-    )
+    validate::check(place.gateway, place.transaction, table, &check).await.map_err(|error| match error.sqlstate {
+        SqlState::CHECK_VIOLATION => {
+            SqlError::new(state, format!("column \"{}\" of table \"{}\" contains {found}", column.name, table.name))
+        }
+        _ => error,
+    })
 }

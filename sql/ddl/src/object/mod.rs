@@ -294,6 +294,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
             .map(|object| object.id),
     );
     pending.tables_since(before).try_for_each(|table| crate::table::collation::check(catalog, table))?;
+    pending.tables_since(before).try_for_each(|table| crate::table::ttl::check(catalog, table))?;
     let is_other =
         |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
     for table in pending.tables_since(before).filter(is_other) {

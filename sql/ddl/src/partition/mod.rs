@@ -445,13 +445,8 @@ fn update_partition_constraints(
 async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached: bool) -> SqlResult<()> {
     let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
     let Some(partition) = &table.family.partition else { return Ok(()) };
-    let reader = place.transaction.reader(place.gateway, &[table]).await?;
-    let check = CheckDescriptor::unnamed(partition.constraint.clone());
-    let checked = place
-        .transaction
-        .guard
-        .run(validate::check(&reader, table, &Check::new(table, &check), place.transaction.evaluator))
-        .await;
+    let check = Check::new(table, &CheckDescriptor::unnamed(partition.constraint.clone()));
+    let checked = validate::check(place.gateway, place.transaction, table, &check).await;
     checked.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {
             let message = match attached {

@@ -287,8 +287,7 @@ impl AlterScope<'_> {
         match operation {
             ColumnAction::SetNotNull if !column.nullable => return Ok(None),
             ColumnAction::SetNotNull => {
-                let reader = self.transaction.reader(self.gateway, &[table]).await?;
-                self.transaction.guard.run(validate::not_null(&reader, table, at)).await?;
+                validate::not_null(self.gateway, self.transaction, table, at).await?;
                 column.nullable = false;
             }
             ColumnAction::DropNotNull => {
@@ -418,6 +417,9 @@ fn set_missing_value(table: &mut TableDescriptor, at: usize, value: &Datum) {
 fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> SqlResult<()> {
     let mut new = foreign_key::next(table);
     hint::alter(&mut new, &table.name, hint)?;
+    if let pg::ddl::Hint::Parameters(parameters) = hint {
+        super::ttl::set_expression(pending, &mut new, parameters)?;
+    }
     pending.put(Arc::new(new));
     let pg::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
     foreign_key::check_persistence_change(&pending.catalog, table, *unlogged)?;
@@ -487,6 +489,7 @@ pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> 
 
 /// Fails with 0A000 if a generated column or another object uses the column: as in PostgreSQL, its type cannot change.
 fn check_column_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
+    super::ttl::check_column_unused(table, at, SqlState::FEATURE_NOT_SUPPORTED, "alter type of")?;
     let column = &table.columns[at].name;
     for row in dependency::on(catalog, table.column_address(at)) {
         let depends = || format!("{} depends on column \"{column}\"", catalog.described(row.dependent));

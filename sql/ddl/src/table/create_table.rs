@@ -71,6 +71,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
     }
     let references = std::mem::take(&mut design.foreign_keys);
     let mut table = build_descriptor(gateway, pending, design, references.len()).await?;
+    super::ttl::set_expression(pending, &mut table, &create.parameters)?;
     add_foreign_keys(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
     pending.create(Arc::new(table));

@@ -4,7 +4,7 @@
 use catalog::{
     TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
-    descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS},
+    descriptor::{ExpressionIndex, HASH_SHARDS, MAX_HASH_SHARDS, ttl},
     error::{SqlError, SqlResult, SqlState},
     indexes, oids,
 };
@@ -27,7 +27,7 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
         if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
             of_toast.push((name.to_owned(), value.clone()));
         } else if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
-            hints.push((name.clone(), value.clone()));
+            hints.extend(super::ttl::expand(&(name.clone(), value.clone())));
         }
     }
     if let Some((_, Some(value))) = hints.iter().find(|(name, _)| name == "oids")
@@ -104,7 +104,8 @@ pub fn of_constraint(parameters: &[Parameter]) -> SqlResult<(u8, Vec<String>)> {
 /// Applies SET and RESET of storage parameters to a list of `name=value` strings.
 fn with_parameters(mut all: Vec<String>, parameters: &[Parameter], definitions: Definitions) -> SqlResult<Vec<String>> {
     storage_parameters::check(parameters, definitions)?;
-    for (name, value) in parameters {
+    // The expiration expression may have commas, so it has an annotation of its own.
+    for (name, value) in parameters.iter().filter(|(name, _)| name != ttl::EXPIRATION_EXPRESSION) {
         all.retain(|stored| stored.split('=').next() != Some(name));
         all.extend(value.as_ref().map(|value| format!("{name}={}", value.trim())));
     }

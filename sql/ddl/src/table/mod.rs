@@ -19,4 +19,5 @@ pub mod split_keys;
 pub mod statistics;
 mod storage_parameters;
 pub mod truncate;
+pub(crate) mod ttl;
 pub mod typed_table;

@@ -28,17 +28,18 @@ use gateway::{
     backend::Backend,
     table_locks::{TableLockRequest, TableLocks},
 };
-use kv::{ScanOptions, Txn};
+use kv::{JobKind, ScanOptions, Txn};
 use table::{
     codec::{
         TableCodec, Xmin,
+        row::StoredValue,
         table::{alone, value_of},
     },
     expression::{Check, Expression, SharedEvaluator},
     write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
 
-use crate::{PendingDdl, constraint::DdlTransaction, index::not_created};
+use crate::{PendingDdl, constraint::DdlTransaction, index::not_created, scan_job::ScanJob};
 
 /// Maximum number of keys that an online rewrite copies in one round of catching up with concurrent writes. The keys
 /// are held in memory.
@@ -160,8 +161,8 @@ pub async fn rewrite(
         transaction.evaluator,
     );
     let copied = async {
-        copier.copy_snapshot(&reader).await?;
-        gateway.statistics().follow_rewrite(old, &copier.target.table).await?;
+        let mut job = ScanJob::new(gateway, old, JobKind::TableRewrite);
+        copier.copy_snapshot(&reader, &mut job).await?;
         table::statistics::column::convert(gateway.client(), old, storage_id, &mappings).await?;
         if let Some(lock) = &transaction.late_lock {
             copier.catch_up_and_finish(reader, lock).await?;
@@ -173,6 +174,7 @@ pub async fn rewrite(
             let txn = gateway.client().begin().await?;
             crate::constraint::exclusion::validate(&txn, &pending.catalog, &copier.target, None, transaction).await?;
         }
+        job.succeed();
         Ok(())
     };
     let copied = transaction.guard.run(Box::pin(copied)).await;
@@ -203,6 +205,8 @@ pub(crate) struct RowCopier<'a> {
     sequence_values: Vec<Vec<i64>>,
     /// Whether the copy of a row has the original's `xmin`, because PostgreSQL would not have rewritten the table.
     keeps_xmin: bool,
+    /// The buffer into which each old row is decoded.
+    old_row: Vec<Datum>,
 }
 
 impl<'a> RowCopier<'a> {
@@ -229,16 +233,22 @@ impl<'a> RowCopier<'a> {
             evaluator,
             sequence_values: drawn,
             keeps_xmin: keeps_visibility,
+            old_row: vec![Datum::Null; old.columns.len()],
         }
     }
 
-    /// Copies all rows of a snapshot.
-    pub(crate) async fn copy_snapshot(&mut self, reader: &Txn) -> SqlResult<()> {
+    /// Copies all rows of a snapshot. If the table has statistics, the copy gets them too.
+    async fn copy_snapshot(&mut self, reader: &Txn, job: &mut ScanJob<'_>) -> SqlResult<()> {
         let client = self.gateway.client();
         let mut writer = self.writer(Xmin::of_writer(reader));
+        let statistics = table::statistics::read(client, self.old.storage_id).await?;
+        if statistics.is_some() {
+            writer.draw_sample();
+        }
         let mut scan = reader.scan(ScanOptions { range: self.old.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             self.copy_rows(&mut writer, &page.rows).await?;
+            job.advance(page.rows.len()).await?;
         }
         for (source, left) in self.sources.iter().zip(&self.sequence_values) {
             // If the sequence was created together with the new column, no other transaction can have used it. So
@@ -249,7 +259,9 @@ impl<'a> RowCopier<'a> {
                 store::sequence::set_value(client, sequence, *next, false).await?;
             }
         }
-        writer.finish().await.map_err(not_created)
+        writer.finish().await.map_err(not_created)?;
+        let Some((before, sample)) = statistics.zip(writer.into_sample()) else { return Ok(()) };
+        self.gateway.statistics().follow_rewrite(before, &self.target.table, sample).await
     }
 
     /// Returns a writer for [`RowCopier::copy_rows`]. Rows that do not keep their own `xmin` get this one.
@@ -263,15 +275,18 @@ impl<'a> RowCopier<'a> {
         if !rows.is_empty() {
             self.register_for_cleanup().await?;
         }
-        for (key, value) in rows {
-            let new_row = self.convert_row(key, value).await?;
-            if self.keeps_xmin {
-                writer.set_xmin(Xmin::of_row(value)?);
+        table::expression::with_retained_types(async {
+            for (key, value) in rows {
+                let new_row = self.convert_row(key, value).await?;
+                if self.keeps_xmin {
+                    writer.set_xmin(Xmin::of_row(value)?);
+                }
+                writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
             }
-            writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
-        }
-        self.backend.progresses(rows.len(), 0);
-        Ok(())
+            self.backend.progresses(rows.len(), 0);
+            Ok(())
+        })
+        .await
     }
 
     /// Like [`RowCopier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.
@@ -387,14 +402,16 @@ impl<'a> RowCopier<'a> {
 
     /// Decodes a stored row and converts it to the new form.
     async fn convert_row(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
-        let (row, mut new_row) = (self.source_codec.decode(key, value)?, Vec::with_capacity(self.sources.len()));
+        self.old_row.fill_with(Datum::default);
+        self.source_codec.decode_into(key, StoredValue::Shared(value), None, &mut self.old_row)?;
+        let mut new_row = Vec::with_capacity(self.sources.len());
         for (at, source) in self.sources.iter().enumerate() {
             new_row.push(match source {
                 Source::Drawn(sequence) => {
                     next_sequence_value(self.gateway.client(), sequence, &mut self.sequence_values[at]).await?
                 }
                 Source::RowId => Datum::Int8(self.gateway.row_ids().next().await?),
-                source => self.compute_value(source, &row)?,
+                source => self.compute_value(source, &self.old_row)?,
             });
         }
         Ok(new_row)

@@ -1,7 +1,11 @@
-//! The names and the valid values of PostgreSQL 15's storage parameters (manual, CREATE TABLE and CREATE INDEX). Pure
-//! logic, without I/O.
+//! The names and the valid values of PostgreSQL 15's storage parameters (manual, CREATE TABLE and CREATE INDEX), and
+//! of those of row-level TTL. Pure logic, without I/O.
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::{
+    descriptor::ttl,
+    error::{SqlError, SqlResult, SqlState},
+};
+use gateway::setting_units;
 use pg::ddl::Parameter;
 
 /// The values that a parameter accepts. Ranges include their bounds.
@@ -15,9 +19,13 @@ pub enum Values {
     Real(f64, f64),
     /// A boolean or `auto`.
     BooleanOrAuto,
+    /// A duration from a second to 24 days, written like that of a setting.
+    Duration,
+    /// Any text.
+    Text,
 }
 
-use Values::{Boolean, BooleanOrAuto, Integer, Real};
+use Values::{Boolean, BooleanOrAuto, Duration, Integer, Real, Text};
 
 /// The parameters of one kind of object.
 pub type Definitions = &'static [(&'static str, Values)];
@@ -48,6 +56,12 @@ pub const TABLE: Definitions = &[
     ("user_catalog_table", Boolean),
     ("vacuum_index_cleanup", BooleanOrAuto),
     ("vacuum_truncate", Boolean),
+    (ttl::EXPIRATION_EXPRESSION, Text),
+    (ttl::JOB_INTERVAL, Duration),
+    (ttl::SELECT_BATCH_SIZE, Integer(1, 10_000)),
+    (ttl::DELETE_BATCH_SIZE, Integer(1, 1000)),
+    (ttl::DELETE_RATE_LIMIT, Integer(0, i32::MAX)),
+    (ttl::PAUSE, Boolean),
 ];
 
 /// Returns whether a parameter of [`TABLE`] is also one of its TOAST table, where it has the prefix `toast.`.
@@ -106,6 +120,9 @@ impl Values {
             !word.is_empty() && (is_prefix || ["on", "of", "off", "1", "0"].contains(&word.as_str()))
         };
         let (number, least, most, places) = match self {
+            Text => return Ok(()),
+            Duration if setting_units::duration(value).is_some_and(|ms| ms >= 1000) => return Ok(()),
+            Duration => return Err(malformed("duration").with_detail("Valid values are between \"1s\" and \"24d\".")),
             Boolean | BooleanOrAuto if is_boolean() => return Ok(()),
             BooleanOrAuto if value.eq_ignore_ascii_case("auto") => return Ok(()),
             Boolean => return Err(malformed("boolean")),

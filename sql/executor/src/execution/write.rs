@@ -120,6 +120,11 @@ impl WriteSession {
         Ok(())
     }
 
+    /// Sends the buffered writes of the session's transaction to the stores. Their unique keys must be verified.
+    pub async fn spill(&self) -> SqlResult<()> {
+        self.reader.main().spill().await.map_err(|error| spill_error(&self.constraints, error))
+    }
+
     pub fn integrity(&self) -> ConstraintEnforcer<'_> {
         ConstraintEnforcer { reader: &self.reader, state: &self.constraints }
     }

@@ -54,13 +54,31 @@ impl RowBuffer {
         }
         let mut bytes = 0;
         while self.rows.len() < count && bytes < BATCH_BYTES {
-            match self.read(input, execution) {
-                Ok(true) => self.rows.push_back(execution.values(&input.output).cloned().collect()),
-                end => return self.error = end.err(),
-            }
-            bytes += execution.values(&input.output).map(eval::value_bytes).sum::<usize>();
+            let Some(row_bytes) = self.read_ahead(input, execution) else { return };
+            bytes += row_bytes;
         }
-        self.last = self.rows.back().cloned();
+        self.end_read_ahead(input, execution);
+    }
+
+    /// Appends the input's next row, which also stays in the registers. Returns its size in bytes, or `None` at the
+    /// end and after an error.
+    pub fn read_ahead(&mut self, input: &Node, execution: &mut Execution) -> Option<usize> {
+        if self.error.is_some() || !self.read(input, execution).map_err(|error| self.error = Some(error)).ok()? {
+            return None;
+        }
+        self.rows.push_back(execution.values(&input.output).cloned().collect());
+        Some(execution.values(&input.output).map(eval::value_bytes).sum())
+    }
+
+    /// Saves the input's registers, which buffered rows are about to occupy.
+    pub fn end_read_ahead(&mut self, input: &Node, execution: &mut Execution) {
+        self.last = Some(execution.values(&input.output).cloned().collect());
+    }
+
+    /// Replaces the last buffered row by an error, which ends the input.
+    pub fn fail_last(&mut self, error: SqlError) {
+        self.rows.pop_back();
+        self.error = Some(error);
     }
 
     /// Fails if the read-ahead was stopped by an error that does not belong to a row, such as a cancel request. Call

@@ -53,6 +53,9 @@ const MAX_RESERVED: u64 = 100_000;
 /// Controls the prefetching of sequence values, which begins after `AHEAD.start` calls of `nextval` in a statement.
 /// Each batch is as large as the number of calls so far, up to `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
+/// In a large statement, a batch is at least the number of calls so far divided by this. That bounds the gap which
+/// stays if another session draws before the unused values are given back.
+const AHEAD_DIVISOR: u64 = 16;
 
 /// Values of one sequence that this node has reserved.
 #[derive(Default)]
@@ -358,13 +361,26 @@ impl Sequences {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
         let count = match self.expected_calls.load(Ordering::Relaxed) {
-            0 if calls >= AHEAD.start && !sequence.options.cycle => calls.min(AHEAD.end),
+            0 if calls >= AHEAD.start && !sequence.options.cycle => {
+                calls.min((calls / AHEAD_DIVISOR).clamp(AHEAD.end, MAX_RESERVED))
+            }
             count => count.min(MAX_RESERVED),
         };
         if count > 1 {
             self.prefetch(sequence, count).await?;
         }
         self.next_values(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
+    }
+
+    /// Runs `nextval` without a wait, if the statement has reserved a value. The lock that it took then must still be
+    /// held.
+    pub fn next_reserved(&self, sequence: &Sequence) -> Option<i64> {
+        self.check_writable(sequence, "nextval()").ok()?;
+        let mut session = self.session_values.lock();
+        let value = session.prefetched_values(sequence)?.pop_front()?;
+        session.current.values.insert(sequence.id, value);
+        session.current.last_sequence_id = Some(sequence.id);
+        Some(value)
     }
 
     /// Gives back the sequence values that the statement has reserved but not used. If that fails or is cancelled, the

@@ -41,6 +41,10 @@ fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, s
         JobKind::OldLocks => ("old locks", "pages"),
         JobKind::Statistics => ("statistics", "rows"),
         JobKind::ColumnBlocks => ("column blocks", "blocks"),
+        JobKind::Validation => ("validation", "rows"),
+        JobKind::IndexBuild => ("index build", "rows"),
+        JobKind::TableRewrite => ("table rewrite", "rows"),
+        JobKind::ExpiredRows => ("expired rows", "rows"),
     };
     let state = match job.state() {
         JobState::Queued => "queued",

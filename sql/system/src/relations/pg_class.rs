@@ -191,6 +191,12 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     rows.into_rows()
 });
 
+/// Returns the table's expiration expression as an element of the array literal of `reloptions`.
+fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<String> {
+    let expression = snapshot.without_aliases(table.ttl_expression()?).replace('\\', "\\\\").replace('"', "\\\"");
+    Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
+}
+
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
     let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
     let partitioned = table.family.partitioned_by.is_some();
@@ -198,9 +204,8 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         true => format!("\"{name}={value}\""),
         false => format!("{name}={value}"),
     });
-    let options =
-        Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned).chain(placement))
-            .join(",");
+    let hints = table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
+    let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");
     push_relation(
         rows,
         &PgClassRow {

@@ -45,9 +45,9 @@ use proto::{
 
 pub use self::exclusion::{ExclusionKey, GuardKeys};
 use super::{
-    Shards,
+    ByteBuffer, Shards,
     key::{self, KeyColumn},
-    table::{TableCodec, check_key_length, stored_key},
+    table::{TableCodec, check_key_length, finish_key},
     vector,
 };
 use crate::expression::{Evaluator, Expression};
@@ -123,7 +123,7 @@ impl KeyForm {
         for (value, (_, column)) in values.iter().zip(&self.columns) {
             key::encode(value, *column, &mut out);
         }
-        stored_key(out, self.shards, &self.columns)
+        finish_key(&mut out, self.shards, &self.columns).map(|()| out.freeze())
     }
 }
 
@@ -550,23 +550,65 @@ impl IndexCodec {
         Ok(self.entries(row, row_key, evaluator)?.pop())
     }
 
+    /// Calls `sink` with the key, the value and the uniqueness of each of [`IndexCodec::entries`]. An index on plain
+    /// columns encodes its entry in `scratch`, without an allocation.
+    pub fn for_each_entry(
+        &self,
+        row: &[Datum],
+        row_key: &[u8],
+        evaluator: &dyn Evaluator,
+        scratch: &mut Vec<u8>,
+        mut sink: impl FnMut(&[u8], &[u8], bool),
+    ) -> SqlResult<()> {
+        if self.expressions.is_some() {
+            self.entries(row, row_key, evaluator)?.iter().for_each(|it| sink(&it.key, &it.value, it.unique));
+            return Ok(());
+        }
+        scratch.clear();
+        let suffix = self.encode_key(row, row_key, scratch)?;
+        let key_len = scratch.len();
+        scratch.push(VERSION);
+        scratch.extend_from_slice(suffix.unwrap_or_default());
+        sink(&scratch[..key_len], &scratch[key_len..], suffix.is_some());
+        Ok(())
+    }
+
+    /// Returns the positions of the columns that the entries are computed from, besides the row's key.
+    pub fn input_columns(&self) -> Vec<usize> {
+        match self.expressions.as_deref() {
+            None => self.form.columns.iter().map(|(at, _)| *at).collect(),
+            Some(Ok(computed)) => computed.expressions().flat_map(Expression::columns).collect(),
+            Some(Err(_)) => Vec::new(),
+        }
+    }
+
     fn entry_of(&self, row: &[Datum], row_key: &[u8]) -> SqlResult<Entry> {
         let mut key = BytesMut::with_capacity(row_key.len() + 16 * self.form.columns.len());
-        key.put_slice(&index_prefix(SQL_KEYSPACE, self.form.storage_id, self.form.index)[..]);
+        let suffix = self.encode_key(row, row_key, &mut key)?;
+        let value = suffix.map_or(Bytes::from_static(&[VERSION]), |suffix| [&[VERSION], suffix].concat().into());
+        Ok(Entry { key: key.freeze(), value, unique: suffix.is_some() })
+    }
+
+    /// Writes an entry's key into the empty buffer `key`. For the unique form, returns the row key's columns, which
+    /// belong in the value.
+    fn encode_key<'a>(
+        &self,
+        row: &[Datum],
+        row_key: &'a [u8],
+        key: &mut impl ByteBuffer,
+    ) -> SqlResult<Option<&'a [u8]>> {
+        [SQL_KEYSPACE, self.form.storage_id, self.form.index].into_iter().for_each(|part| key.put_u32(part));
         let mut null = false;
         for (at, column) in &self.form.columns {
             null |= row[*at].is_null();
-            key::encode(&row[*at], *column, &mut key);
+            key::encode(&row[*at], *column, key);
         }
         let unique = self.descriptor.is_strict() && !(null && self.descriptor.nulls_distinct);
         let suffix = self.row_shards.map(|(shards, _)| shards).unwrap_or_default().values_in(row_key);
-        let value = if unique {
-            Bytes::from([&[VERSION], suffix].concat())
-        } else {
+        if !unique {
             key.put_slice(suffix);
-            Bytes::from_static(&[VERSION])
-        };
-        Ok(Entry { key: stored_key(key, self.form.shards, &self.form.columns)?, value, unique })
+        }
+        finish_key(key, self.form.shards, &self.form.columns).map(|()| unique.then_some(suffix))
     }
 
     /// Returns the guard key of the unique value `key` (from [`KeyForm::key_of`]). A transaction locks the guard key
@@ -577,7 +619,7 @@ impl IndexCodec {
         guard.put_slice(prefix);
         guard.put_u8(GUARD);
         guard.put_slice(values);
-        check_key_length(guard)
+        check_key_length(&guard).map(|()| guard.freeze())
     }
 
     /// Returns the key of the row that an entry points to. Fails with XX001 if the entry is corrupt.

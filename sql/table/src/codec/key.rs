@@ -25,6 +25,8 @@ use catalog::{
 
 use pg::collation::Collator;
 
+use super::ByteBuffer;
+
 /// Maximum length of an encoded key, in bytes. Keys are also stored in locks, region boundaries and routing tables.
 pub const MAX_KEY_BYTES: usize = 8 * 1024;
 
@@ -111,7 +113,7 @@ fn corrupt() -> SqlError {
 
 /// Appends a column's value to a key. The datum must be of the column's type, and may be NULL only if the column is
 /// nullable.
-pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
+pub fn encode(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
     if column.nullable {
         let null = if column.nulls_first { NULL_FIRST } else { NULL_LAST };
         out.put_u8(if datum.is_null() { null } else { NOT_NULL });
@@ -129,7 +131,7 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
 }
 
 /// Encodes a text, or a value of a domain over text. A `bytea` is taken for a finished [`Collator::key`].
-fn encode_collated(datum: &Datum, collator: Collator, trims_blanks: bool, out: &mut BytesMut) {
+fn encode_collated(datum: &Datum, collator: Collator, trims_blanks: bool, out: &mut impl ByteBuffer) {
     let text = match datum {
         Datum::Text(text) => text.as_str().into(),
         Datum::Other(bytes) => String::from_utf8_lossy(bytes),
@@ -153,7 +155,7 @@ fn decode_collated(key: Vec<u8>, column: KeyColumn) -> SqlResult<Datum> {
 
 /// Encodes a value of an opaque type (one kept in PostgreSQL's binary form) canonically, so that equal values get equal
 /// bytes.
-fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
+fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
     let (oid, mut bytes) = (column.pg_type.oid(), BytesMut::new());
     binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);
     if column.has_prefix() {
@@ -164,7 +166,7 @@ fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
 }
 
-fn encode_value(datum: &Datum, out: &mut BytesMut) {
+fn encode_value(datum: &Datum, out: &mut impl ByteBuffer) {
     match datum {
         // The caller has written the NULL marker, and nothing follows it.
         Datum::Null => {}
@@ -190,8 +192,7 @@ fn encode_value(datum: &Datum, out: &mut BytesMut) {
     }
 }
 
-fn encode_bytes(bytes: &[u8], out: &mut BytesMut) {
-    out.reserve(bytes.len() + 2);
+fn encode_bytes(bytes: &[u8], out: &mut impl ByteBuffer) {
     let mut rest = bytes;
     while let Some(at) = rest.iter().position(|byte| *byte == 0) {
         out.put_slice(&rest[..=at]);
@@ -202,7 +203,7 @@ fn encode_bytes(bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(&[0, TERMINATOR]);
 }
 
-fn encode_numeric(value: &Decimal, out: &mut BytesMut) {
+fn encode_numeric(value: &Decimal, out: &mut impl ByteBuffer) {
     if value.is_zero() || value.is_nan() {
         return out.put_u8(if value.is_nan() { NAN } else { ZERO });
     }

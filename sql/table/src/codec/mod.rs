@@ -27,3 +27,9 @@ pub use index::{Entry, ExclusionKey, GuardKeys, IndexCodec, IndexDefinition, Key
 pub use shards::Shards;
 pub use table::TableCodec;
 pub use xmin::Xmin;
+
+/// A buffer that encoders append to: a `BytesMut` for a result that is kept, or a `Vec<u8>` that many rows reuse.
+pub trait ByteBuffer: bytes::BufMut + std::ops::DerefMut<Target = [u8]> {}
+
+impl ByteBuffer for bytes::BytesMut {}
+impl ByteBuffer for Vec<u8> {}

@@ -14,11 +14,13 @@
 //!
 //! The field with id 0, of kind 5, holds the row's [`super::Xmin`].
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum, Decimal, PgType, Text},
 };
+
+use super::ByteBuffer;
 
 /// The format version, which is the first byte of every stored row value.
 pub const VERSION: u8 = 1;
@@ -37,7 +39,7 @@ fn corrupt(description: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a row does not decode: {description}"))
 }
 
-fn put_varint(mut value: u64, out: &mut BytesMut) {
+fn put_varint(mut value: u64, out: &mut impl ByteBuffer) {
     while value >= 0x80 {
         out.put_u8(value as u8 | 0x80);
         value >>= 7;
@@ -54,15 +56,15 @@ fn unzigzag(value: u64) -> i64 {
 }
 
 /// Starts encoding a row's value, by writing the format version byte.
-pub fn start(out: &mut BytesMut) {
+pub fn start(out: &mut impl ByteBuffer) {
     out.put_u8(VERSION);
 }
 
 /// Appends one column's field to an encoded row. Calls must come in ascending order of `column_id`. A NULL appends
 /// nothing.
-pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
-    let tag = |kind: u64, out: &mut BytesMut| put_varint(u64::from(column_id) << 3 | kind, out);
-    let bytes = |bytes: &[u8], out: &mut BytesMut| {
+pub fn push<B: ByteBuffer>(column_id: u32, datum: &Datum, out: &mut B) {
+    let tag = |kind: u64, out: &mut B| put_varint(u64::from(column_id) << 3 | kind, out);
+    let bytes = |bytes: &[u8], out: &mut B| {
         tag(LENGTH, out);
         put_varint(bytes.len() as u64, out);
         out.put_slice(bytes);
@@ -103,13 +105,13 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
 }
 
 /// Appends the field that holds the row's `xmin`.
-pub(super) fn push_xmin(xmin: u32, out: &mut BytesMut) {
+pub(super) fn push_xmin(xmin: u32, out: &mut impl ByteBuffer) {
     put_varint(u64::from(XMIN_FIELD) << 3 | FIXED_32, out);
     out.put_u32_le(xmin);
 }
 
 /// Appends an explicit NULL, for a column in which an absent field means the ADD COLUMN default.
-pub fn push_null(column_id: u32, out: &mut BytesMut) {
+pub fn push_null(column_id: u32, out: &mut impl ByteBuffer) {
     put_varint(u64::from(column_id) << 3 | NULL, out);
 }
 
@@ -250,6 +252,7 @@ pub fn unpack(bytes: &[u8]) -> Option<Decimal> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
     use proptest::prelude::*;
 
     use super::*;

@@ -47,14 +47,15 @@ impl Shards {
     /// Inserts the shard byte, computed from the hash of the `first` column, into an unsharded key or key prefix. Does
     /// nothing if the key does not contain the whole first column.
     #[inline]
-    pub fn assign(self, key: &mut BytesMut, first: KeyColumn) {
+    pub fn assign(self, key: &mut impl super::ByteBuffer, first: KeyColumn) {
         if !self.is_sharded() {
             return;
         }
         let (values, mut rest) = (&key[PREFIX_LEN..], &key[PREFIX_LEN..]);
         if !values.is_empty() && key::skip(&mut rest, first).is_ok() {
             let shard = crc32fast::hash(&values[..values.len() - rest.len()]) % u32::from(self.0);
-            *key = with_shard_byte(key, shard as u8);
+            key.put_u8(FIRST_SHARD + shard as u8);
+            key[PREFIX_LEN..].rotate_right(1);
         }
     }
 

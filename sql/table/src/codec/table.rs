@@ -1,6 +1,6 @@
 //! Encodes the rows of one table as keys and values, and decodes them. Pure logic, without I/O.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use catalog::{
     ColumnDescriptor, TableDescriptor,
     descriptor::PRIMARY_INDEX,
@@ -10,16 +10,16 @@ use catalog::{
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
 use super::{
-    Shards, Xmin,
+    ByteBuffer, Shards, Xmin,
     key::{self, KeyColumn},
     row::{self, Payload, StoredValue},
 };
 
 /// Converts an encoded key to its stored form, by inserting the shard byte if the index is hash-sharded. Fails with
 /// 54000 if the key is too long.
-pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, KeyColumn)]) -> SqlResult<Bytes> {
+pub(super) fn finish_key(key: &mut impl ByteBuffer, shards: Shards, columns: &[(usize, KeyColumn)]) -> SqlResult<()> {
     if let Some((_, first)) = columns.first() {
-        shards.assign(&mut key, *first);
+        shards.assign(key, *first);
     }
     check_key_length(key)
 }
@@ -76,30 +76,34 @@ impl TableCodec {
         TableCodec { storage_id: table.storage_id, columns, key, shards: Shards::new(table.hash_shards), by_id }
     }
 
-    fn prefix(&self) -> BytesMut {
-        let mut out = BytesMut::with_capacity(PREFIX_LEN + self.key.len() * 9);
-        out.put_u32(SQL_KEYSPACE);
-        out.put_u32(self.storage_id);
-        out.put_u32(PRIMARY_INDEX);
-        out
+    fn encode_key<'a>(&self, values: impl Iterator<Item = &'a Datum>, out: &mut impl ByteBuffer) -> SqlResult<()> {
+        [SQL_KEYSPACE, self.storage_id, PRIMARY_INDEX].into_iter().for_each(|part| out.put_u32(part));
+        for (value, (_, column)) in values.zip(&self.key) {
+            key::encode(value, *column, out);
+        }
+        finish_key(out, self.shards, &self.key)
+    }
+
+    fn key_buffer(&self) -> BytesMut {
+        BytesMut::with_capacity(PREFIX_LEN + self.key.len() * 9)
     }
 
     /// Encodes the key of a row, which must have no NULL in its key columns. Fails with 54000 if the key is too long.
     pub fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        let mut out = self.prefix();
-        for (at, column) in &self.key {
-            key::encode(&row[*at], *column, &mut out);
-        }
-        stored_key(out, self.shards, &self.key)
+        let mut out = self.key_buffer();
+        self.encode_key(self.key.iter().map(|(at, _)| &row[*at]), &mut out).map(|()| out.freeze())
+    }
+
+    /// Like [`TableCodec::key`], but replaces the contents of `out`.
+    pub fn key_into(&self, row: &[Datum], out: &mut Vec<u8>) -> SqlResult<()> {
+        out.clear();
+        self.encode_key(self.key.iter().map(|(at, _)| &row[*at]), out)
     }
 
     /// Encodes values of the leading key columns as a key, or as a key prefix if some are left out.
     pub fn key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
-        let mut out = self.prefix();
-        for (value, (_, column)) in values.iter().zip(&self.key) {
-            key::encode(value, *column, &mut out);
-        }
-        stored_key(out, self.shards, &self.key)
+        let mut out = self.key_buffer();
+        self.encode_key(values.iter(), &mut out).map(|()| out.freeze())
     }
 
     /// Encodes a row's columns without an `xmin`, so that equal rows give equal bytes. Fails with 54000 if the row is
@@ -111,21 +115,29 @@ impl TableCodec {
     /// Encodes the value to store for a row version. Fails with 54000 if the row is too big.
     pub fn stamped_value(&self, row: &[Datum], xmin: Xmin) -> SqlResult<Bytes> {
         let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
-        row::start(&mut out);
-        xmin.push(&mut out);
+        self.encode_value(row, xmin, &mut out).map(|()| out.freeze())
+    }
+
+    /// Like [`TableCodec::stamped_value`], but replaces the contents of `out`.
+    pub fn stamped_value_into(&self, row: &[Datum], xmin: Xmin, out: &mut Vec<u8>) -> SqlResult<()> {
+        out.clear();
+        self.encode_value(row, xmin, out)
+    }
+
+    fn encode_value(&self, row: &[Datum], xmin: Xmin, out: &mut impl ByteBuffer) -> SqlResult<()> {
+        row::start(out);
+        xmin.push(out);
         for at in &self.by_id {
             let column = &self.columns[*at];
             match &row[*at] {
-                datum @ Datum::Other(_) if !column.column_type.pg_type.is_shown() => {
-                    row::push(column.id, datum, &mut out)
-                }
+                datum @ Datum::Other(_) if !column.column_type.pg_type.is_shown() => row::push(column.id, datum, out),
                 datum if column.is_opaque && !datum.is_null() => {
                     let mut bytes = BytesMut::new();
                     binary::send(datum, column.column_type, &FormatSettings::default(), &mut bytes);
-                    row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
+                    row::push(column.id, &Datum::Other(bytes.freeze()), out);
                 }
-                datum if datum.is_null() && !column.missing_value.is_null() => row::push_null(column.id, &mut out),
-                datum => row::push(column.id, datum, &mut out),
+                datum if datum.is_null() && !column.missing_value.is_null() => row::push_null(column.id, out),
+                datum => row::push(column.id, datum, out),
             }
         }
         if out.len() > row::MAX_ROW_BYTES {
@@ -134,7 +146,7 @@ impl TableCodec {
                 format!("row is too big: size {}, maximum size {}", out.len(), row::MAX_ROW_BYTES),
             ));
         }
-        Ok(out.freeze())
+        Ok(())
     }
 
     /// Decodes all columns of a row.
@@ -268,13 +280,13 @@ pub fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     field.map_or(Ok(Datum::Null), |(_, payload)| StoredValue::Shared(row).datum(payload, column_type))
 }
 
-/// Returns the key, or fails with 54000 if it is too long.
-pub(super) fn check_key_length(key: BytesMut) -> SqlResult<Bytes> {
+/// Fails with 54000 if the key is too long.
+pub(super) fn check_key_length(key: &[u8]) -> SqlResult<()> {
     if key.len() > key::MAX_KEY_BYTES {
         return Err(SqlError::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             format!("key is too long: size {}, maximum size {}", key.len(), key::MAX_KEY_BYTES),
         ));
     }
-    Ok(key.freeze())
+    Ok(())
 }

@@ -56,7 +56,7 @@ impl Xmin {
     }
 
     /// Appends the field that holds this `xmin`. It must be a row's first field.
-    pub(super) fn push(self, out: &mut bytes::BytesMut) {
+    pub(super) fn push(self, out: &mut impl super::ByteBuffer) {
         if self != Xmin::FROZEN {
             row::push_xmin(self.0, out);
         }

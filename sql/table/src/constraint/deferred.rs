@@ -64,6 +64,11 @@ impl DeferredSavepoint {
 }
 
 impl DeferredEvents {
+    /// Returns whether a deferrable constraint is currently deferred.
+    pub(super) fn defers(&self, constraint: u32, deferral: Deferral) -> bool {
+        self.current.defers(constraint, deferral)
+    }
+
     /// Appends the event to the list that runs at COMMIT, if its constraint is currently deferred. Returns false if the
     /// event must run now instead.
     pub(super) fn defer(&mut self, event: &Event, spill: &SpillSpace) -> SqlResult<bool> {

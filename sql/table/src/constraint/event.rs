@@ -28,7 +28,7 @@ pub enum EventKind {
     /// A foreign key check that a written row has a parent row. It is skipped if the row's foreign key has changed
     /// since.
     Reference {
-        /// The row's key. Empty for a row of a bulk load, which nothing can have changed.
+        /// The row's key.
         row_key: Bytes,
         /// The values of the foreign key's columns.
         values: Vec<Datum>,
@@ -164,31 +164,33 @@ fn take_bytes(bytes: &mut &[u8]) -> Option<Bytes> {
 /// dropped in the meantime.
 fn put_datums(datums: &[Datum], out: &mut Vec<u8>) {
     out.put_u16(datums.len() as u16);
-    for datum in datums {
-        let (tag, bytes): (u8, &[u8]) = match datum {
-            Datum::Null => (0, &[]),
-            Datum::Bool(value) => (1, &[u8::from(*value)]),
-            Datum::Int2(value) => (2, &value.to_be_bytes()),
-            Datum::Int4(value) => (3, &value.to_be_bytes()),
-            Datum::Int8(value) => (4, &value.to_be_bytes()),
-            Datum::Float4(value) => (5, &value.to_be_bytes()),
-            Datum::Float8(value) => (6, &value.to_be_bytes()),
-            Datum::Numeric(value) if value.is_nan() => (7, &[]),
-            Datum::Numeric(value) => (8, &[&value.mantissa().to_be_bytes()[..], &[value.scale()]].concat()),
-            Datum::Date(value) => (9, &value.to_be_bytes()),
-            Datum::Timestamp(value) => (10, &value.to_be_bytes()),
-            Datum::TimestampTz(value) => (11, &value.to_be_bytes()),
-            Datum::Uuid(value) => (12, value),
-            Datum::Oid(value) => (13, &value.to_be_bytes()),
-            Datum::Text(value) => (14, value.as_bytes()),
-            Datum::Bytea(value) => (15, value),
-            Datum::Other(value) => (16, value),
-        };
-        out.put_u8(tag);
-        match datum {
-            Datum::Text(_) | Datum::Bytea(_) | Datum::Other(_) => put_bytes(bytes, out),
-            _ => out.put_slice(bytes),
-        }
+    datums.iter().for_each(|datum| put_datum(datum, out));
+}
+
+pub(super) fn put_datum(datum: &Datum, out: &mut Vec<u8>) {
+    let (tag, bytes): (u8, &[u8]) = match datum {
+        Datum::Null => (0, &[]),
+        Datum::Bool(value) => (1, &[u8::from(*value)]),
+        Datum::Int2(value) => (2, &value.to_be_bytes()),
+        Datum::Int4(value) => (3, &value.to_be_bytes()),
+        Datum::Int8(value) => (4, &value.to_be_bytes()),
+        Datum::Float4(value) => (5, &value.to_be_bytes()),
+        Datum::Float8(value) => (6, &value.to_be_bytes()),
+        Datum::Numeric(value) if value.is_nan() => (7, &[]),
+        Datum::Numeric(value) => (8, &[&value.mantissa().to_be_bytes()[..], &[value.scale()]].concat()),
+        Datum::Date(value) => (9, &value.to_be_bytes()),
+        Datum::Timestamp(value) => (10, &value.to_be_bytes()),
+        Datum::TimestampTz(value) => (11, &value.to_be_bytes()),
+        Datum::Uuid(value) => (12, value),
+        Datum::Oid(value) => (13, &value.to_be_bytes()),
+        Datum::Text(value) => (14, value.as_bytes()),
+        Datum::Bytea(value) => (15, value),
+        Datum::Other(value) => (16, value),
+    };
+    out.put_u8(tag);
+    match datum {
+        Datum::Text(_) | Datum::Bytea(_) | Datum::Other(_) => put_bytes(bytes, out),
+        _ => out.put_slice(bytes),
     }
 }
 
@@ -196,7 +198,7 @@ fn take_datums(bytes: &mut &[u8]) -> Option<Vec<Datum>> {
     (0..bytes.try_get_u16().ok()?).map(|_| take_datum(bytes)).collect()
 }
 
-fn take_datum(bytes: &mut &[u8]) -> Option<Datum> {
+pub(super) fn take_datum(bytes: &mut &[u8]) -> Option<Datum> {
     Some(match bytes.try_get_u8().ok()? {
         0 => Datum::Null,
         1 => Datum::Bool(take(bytes)? == [1]),

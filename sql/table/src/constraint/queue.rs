@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table,
     error::{SqlError, SqlResult},
@@ -18,7 +17,7 @@ use catalog::{
 use super::{
     ConstraintEnforcer, Event, EventKind,
     event::REFERENCE,
-    foreign::{self, Statement},
+    foreign::{self, ParentJoin, Statement},
     unique,
 };
 use crate::{
@@ -87,6 +86,8 @@ pub struct EventQueue {
     /// The table locks that the queue has already asked its caller to take.
     requested_locks: Vec<(u32, Mode)>,
     is_bulk_load: bool,
+    /// The references of new rows, if they are checked together and not by events.
+    parent_join: Option<Box<ParentJoin>>,
     /// The events of exclusion constraints that are not deferrable, and the index of the next one to run. They run
     /// before all other events, because PostgreSQL checks such a constraint when it writes the row.
     exclusion_events: Option<(RecordStore, usize)>,
@@ -107,6 +108,7 @@ impl EventQueue {
             tables,
             requested_locks: locks,
             is_bulk_load: false,
+            parent_join: None,
             exclusion_events: exclusions,
         }
     }
@@ -114,6 +116,12 @@ impl EventQueue {
     /// Creates a queue for a bulk load, in which each deferrable unique constraint is checked by one index scan.
     pub fn for_bulk_load(spill: &SpillSpace) -> Self {
         EventQueue { is_bulk_load: true, ..EventQueue::new(spill) }
+    }
+
+    /// Has the foreign keys of the rows inserted from now on checked as one join. Nothing may change these rows before
+    /// the queue runs. With `commit_follows`, the join includes the deferred foreign keys.
+    pub fn join_parents(&mut self, spill: &SpillSpace, commit_follows: bool) {
+        self.parent_join.get_or_insert_with(|| Box::new(ParentJoin::new(spill, commit_follows)));
     }
 
     /// Appends an event. Fails with 53100 if the disk is full.
@@ -128,6 +136,7 @@ impl EventQueue {
             && self.ungrouped_events.is_empty()
             && self.actions.is_empty()
             && self.exclusion_events.is_none()
+            && self.parent_join.as_ref().is_none_or(|join| join.is_empty())
     }
 
     /// Takes the next batch of events of exclusion constraints that are not deferrable, for
@@ -177,7 +186,12 @@ impl ConstraintEnforcer<'_> {
         let Some(new) = new else { return Ok(()) };
         let event = |constraint, deferral, kind| Event { table: table.id, constraint, deferral, kind };
         for key in table.foreign_keys.iter().filter(|key| has_foreign_keys && foreign::needs_check(key, old, new)) {
-            let row_key = if queue.is_bulk_load { Bytes::new() } else { written.target.codec.key(new)? };
+            if let (Some(join), None) = (&mut queue.parent_join, old)
+                && self.try_join_row(join, table, key, new)?
+            {
+                continue;
+            }
+            let row_key = written.target.codec.key(new)?;
             let values = foreign::project_columns(new, &key.columns);
             queue.push(&event(key.id, key.deferral, EventKind::Reference { row_key, values }))?;
         }
@@ -281,6 +295,15 @@ impl ConstraintEnforcer<'_> {
         loop {
             if let Some(events) = queue.next_exclusions()? {
                 return Ok(Some(Step::Exclusions(events)));
+            }
+            if let Some(join) = &mut queue.parent_join {
+                let locks = self.join_locks(join);
+                if !locks.iter().all(|lock| queue.requested_locks.contains(lock)) {
+                    queue.requested_locks.extend(&locks);
+                    return Ok(Some(Step::LockTables(locks)));
+                }
+                Box::pin(self.run_join(join)).await?;
+                queue.parent_join = None;
             }
             if let Some(statement) = queue.actions.pop_front() {
                 return Ok(Some(Step::Action(statement)));

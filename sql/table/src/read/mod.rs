@@ -3,6 +3,7 @@
 pub mod arrow_values;
 pub mod bounds;
 pub mod cursor;
+pub mod full_scan;
 pub mod key_filter;
 pub mod rows;
 pub mod scan_spec;

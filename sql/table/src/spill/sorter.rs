@@ -134,7 +134,8 @@ impl Sorter {
         self.cutoff = self.entries.last().and_then(|last| Some(unpack(&self.buffer[last.start..]).ok()?.0.to_vec()));
     }
 
-    fn write_run(&mut self) -> SqlResult<()> {
+    /// Sorts the records in memory, and moves them to a temporary file.
+    pub(crate) fn write_run(&mut self) -> SqlResult<()> {
         self.sort();
         let (mut run, buffer) = (RecordStore::on_disk(&self.space), std::mem::take(&mut self.buffer));
         std::mem::take(&mut self.entries).iter().try_for_each(|entry| run.push(&buffer[entry.start..entry.end]))?;

@@ -57,7 +57,6 @@ use self::{
     analysis::{AutomaticEvaluator, ExtendedStatsAnalysis, RowSample},
     column::{ColumnRecord, IndexAnalysis},
     object::{CachedObject, ObjectRecord, ObjectStatistics, objects_of},
-    sample::Sampler,
 };
 use crate::{
     codec::{TableCodec, row::StoredValue},
@@ -68,7 +67,7 @@ use crate::{
 
 pub use self::{
     analysis::AnalyzeOptions,
-    sample::{ColumnSummary, Summary},
+    sample::{ColumnSummary, Sampler, Summary},
 };
 
 /// A table with fewer rows than this counts as small, and any plan for it is fast. The planner normally ignores
@@ -479,11 +478,10 @@ impl Statistics {
         column::commit(&txn).await
     }
 
-    /// Samples `new`, the result of rewriting the table `old`, if `old` has statistics. That counts as no analysis.
-    pub async fn follow_rewrite(&self, old: &Table, new: &Table) -> SqlResult<()> {
-        let Some(before) = read(&self.client, old.storage_id).await? else { return Ok(()) };
-        let (Summary { rows, bytes, columns, .. }, sample) =
-            self.sample_tables(std::slice::from_ref(new), None).await?.finish(new)?;
+    /// Stores the statistics of `new`, the result of a rewrite, from a sample of its rows. `before` are those of the
+    /// original table. That counts as no analysis.
+    pub async fn follow_rewrite(&self, before: TableStatistics, new: &Table, sampler: Sampler) -> SqlResult<()> {
+        let (Summary { rows, bytes, columns, .. }, sample) = sampler.finish(new)?;
         let summary = Summary { rows, bytes, columns, ..before.summary };
         let txn = self.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, new.storage_id), record::versioned(&summary))?;

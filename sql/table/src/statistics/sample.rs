@@ -64,8 +64,9 @@ pub struct ColumnSummary {
     pub width: u32,
 }
 
+/// Draws a sample from the stored rows that it is shown.
 #[derive(Default)]
-pub(super) struct Sampler {
+pub struct Sampler {
     summary: Summary,
     sampled_rows: BinaryHeap<(u64, Vec<u8>, Bytes)>,
     drawn_bytes: usize,
@@ -80,7 +81,7 @@ fn hash(bytes: &[u8]) -> u64 {
 }
 
 impl Sampler {
-    pub(super) fn consider_row(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn consider_row(&mut self, key: &[u8], value: &[u8]) {
         let (hash, bytes) = (hash(key), key.len() + value.len());
         self.summary.rows += 1;
         self.summary.bytes += bytes as u64;

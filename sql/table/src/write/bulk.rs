@@ -9,7 +9,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::Datum,
 };
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use kv::Client;
 use proto::KeyRange;
 
@@ -23,19 +23,24 @@ use crate::{
     expression::Evaluator,
     read::{bounds::prefix_end, scan_spec::ScanSpec},
     spill::SpillSpace,
-    statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES},
+    statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES, Sampler},
 };
 
 /// The total size, in bytes, of the buffers in which the bulk loaders of all secondary indexes collect entries.
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
+/// The bytes of rows whose column blocks are requested together. It exceeds what a loader has in flight, so a step's
+/// rows are ingested when the next step ends.
+const WARM_STEP_BYTES: usize = 48 << 20;
 
 /// Asks the stores to build their columnar cache for the rows loaded so far, while the bulk load continues. This speeds
 /// up the first scan of the table.
 struct ColumnarCacheWarmer {
     /// The key below which the stores have built, or are building, their columnar cache for the loaded rows.
     built_to: Bytes,
-    /// The end key of the chunk of rows that the stores are currently ingesting, if any.
+    /// The end key of the previous step, whose rows may not all be ingested yet.
     loading_to: Option<Bytes>,
+    /// The bytes of the rows since the previous step.
+    step_bytes: usize,
     /// A sample for estimating column widths: the number of rows sampled so far, and each column's total bytes in them.
     width_sample: (u64, Vec<u64>),
     pending_build: Option<BoxFuture<'static, Result<(), kv::Error>>>,
@@ -44,7 +49,7 @@ struct ColumnarCacheWarmer {
 impl ColumnarCacheWarmer {
     fn new(table: &Table) -> Self {
         let (built_to, sample) = (table.rows().start, (0, vec![0; table.columns.len()]));
-        ColumnarCacheWarmer { built_to, loading_to: None, width_sample: sample, pending_build: None }
+        ColumnarCacheWarmer { built_to, loading_to: None, step_bytes: 0, width_sample: sample, pending_build: None }
     }
 
     fn sample_row(&mut self, row: &[Datum]) {
@@ -54,8 +59,7 @@ impl ColumnarCacheWarmer {
         }
     }
 
-    /// Asks the stores to build their columnar cache for the chunk of rows that they have just ingested. Called when
-    /// the next chunk's ingestion has started.
+    /// Asks the stores to build their columnar cache for the previous step's rows, and ends a step at `last_key`.
     ///
     /// `last_key` is `None` if keys have arrived out of order. Nothing is built then, because later chunks would
     /// invalidate the cache.
@@ -87,6 +91,9 @@ pub struct BulkWriter {
     cache_warmer: ColumnarCacheWarmer,
     xmin: Xmin,
     recorder: Option<LoadRecorder>,
+    sampler: Option<Sampler>,
+    /// The buffers in which a row's key, its value and an index entry are encoded.
+    buffers: [Vec<u8>; 3],
 }
 
 impl BulkWriter {
@@ -101,7 +108,18 @@ impl BulkWriter {
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
         let (rows, blocks) =
             (loader(target.table.primary_key.is_some(), CHUNK_BYTES), ColumnarCacheWarmer::new(&target.table));
-        BulkWriter { client, rows, indexes, cache_warmer: blocks, target, xmin, recorder: None }
+        let (recorder, sampler, buffers) = Default::default();
+        BulkWriter { client, rows, indexes, cache_warmer: blocks, target, xmin, recorder, sampler, buffers }
+    }
+
+    /// Makes the writer draw a sample of its rows, which saves a scan for the table's statistics.
+    pub fn draw_sample(&mut self) {
+        self.sampler = Some(Sampler::default());
+    }
+
+    /// Returns the sample that [`BulkWriter::draw_sample`] has asked for.
+    pub fn into_sample(self) -> Option<Sampler> {
+        self.sampler
     }
 
     /// Makes the rows count as inserts of the session's transaction `txn` for logical decoding, if the table is
@@ -125,44 +143,47 @@ impl BulkWriter {
     /// [`BulkWriter::finish`].
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
-        let (key, value) = (self.target.codec.key(row)?, self.target.codec.stamped_value(row, self.xmin)?);
+        let [key, value, entry] = &mut self.buffers;
+        self.target.codec.key_into(row, key)?;
+        self.target.codec.stamped_value_into(row, self.xmin, value)?;
+        self.sampler.iter_mut().for_each(|sampler| sampler.consider_row(key, value));
         self.cache_warmer.sample_row(row);
-        if self.rows.push(&key, &value) {
-            self.rows.advance().await?;
-            self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
+        self.cache_warmer.step_bytes += key.len() + value.len();
+        if self.rows.push(key, value) {
+            Box::pin(self.rows.advance()).await?;
+            if self.cache_warmer.step_bytes >= WARM_STEP_BYTES {
+                self.cache_warmer.step_bytes = 0;
+                self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
+            }
         }
         for (index, loader) in self.target.indexes.iter().zip(&mut self.indexes) {
-            let entries =
-                if index.descriptor.only_pruned { Vec::new() } else { index.entries(row, &key, evaluator)? };
-            for entry in entries {
-                if loader.push(&entry.key, &entry.value)
-                    && let Err(error) = loader.advance().await
-                {
-                    return Err(prefer_primary_key_error(&mut self.rows, error).await);
-                }
+            let mut is_full = false;
+            if !index.descriptor.only_pruned {
+                index.for_each_entry(row, key, evaluator, entry, |key, value, _| is_full = loader.push(key, value))?;
+            }
+            if is_full && let Err(error) = Box::pin(loader.advance()).await {
+                return Err(Box::pin(prefer_primary_key_error(&mut self.rows, error)).await);
             }
         }
         if let Some(recorder) = &mut self.recorder
-            && recorder.push(key, value)?
+            && recorder.push(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))?
         {
             Box::pin(recorder.flush()).await?;
         }
         Ok(())
     }
 
-    /// Ingests the remaining rows and index entries. Waits until all are ingested, and until the stores have built the
-    /// columnar cache for the rows.
+    /// Ingests the remaining rows and index entries. Waits until all are ingested, but not until the stores have built
+    /// the columnar cache for the last rows.
     pub async fn finish(&mut self) -> SqlResult<()> {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush().await?;
         }
-        self.rows.finish().await?;
-        for _earlier_rows_then_the_last in 0..2 {
-            self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
-        }
-        for loader in &mut self.indexes {
-            loader.finish().await?;
-        }
+        let loaders = std::iter::once(&mut self.rows).chain(&mut self.indexes);
+        let loads = Vec::from_iter(loaders.map(Loader::finish));
+        join_all(loads).await.into_iter().collect::<SqlResult<()>>()?;
+        self.cache_warmer.loading_to = self.rows.last_key().map(prefix_end);
+        self.cache_warmer.pending_build = None;
         self.cache_warmer.request_build(&self.client, &self.target.table, self.rows.last_key()).await;
         Ok(())
     }

@@ -1,14 +1,15 @@
 //! Loads the keys of one table or index, which may arrive in any order, as non-overlapping files.
 //!
 //! ```text
-//!   keys ascend       chunk ─► ingested, while the next chunk is gathered
-//!   any other order   chunk ─► sorted run in a temporary file;  at the end: merged ─► chunks ─► ingested
+//!   keys ascend       part ─► ingested, while the next parts are gathered
+//!   any other order   chunk ─► sorted, while the next is gathered ─► run;  at the end: merged ─► parts ─► ingested
 //! ```
 //!
 //! Overlapping SST files would make every replica compact them repeatedly. So the SQL node sorts the keys once, with an
-//! external merge sort. The merge reads its input by forecasting (Knuth, vol. 3, 5.4.6).
+//! external merge sort. The merge reads its input by forecasting (Knuth, vol. 3, 5.4.6). Up to three runs are merged in
+//! memory, and more go through a temporary file.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
@@ -23,7 +24,14 @@ use crate::spill::{Extent, SpillFile, SpillSpace};
 pub const CHUNK_BYTES: usize = 12 << 20;
 /// Number of pieces into which each sorted run of the external sort is cut. The merge holds one piece of each run in
 /// memory, so about this many runs can be merged at a time.
-const PIECES: usize = 256;
+pub(super) const PIECES: usize = 256;
+/// The least and the greatest size of a part, which becomes one file, in bytes. The first parts are small, so that the
+/// stores begin early. Later ones nearly fill a request, so that a large table has few files.
+const PART_BYTES: (usize, usize) = (2 << 20, 5 << 20);
+/// The maximum number of parts that the stores ingest at a time: while one is replicated, others' files are built.
+const PARTS_IN_FLIGHT: usize = 3;
+/// A chunk that outgrows this many bytes gets all its memory at once.
+const SMALL_BYTES: usize = 256 << 10;
 
 /// Loads keys into a range that no other transaction reads yet. After a failure the loaded keys remain.
 pub struct Loader {
@@ -35,10 +43,15 @@ pub struct Loader {
     chunk: SortedRunBuilder,
     /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
+    /// The sort of the previous chunk.
+    pending_sort: Option<BoxFuture<'static, Result<SortedRun, kv::Error>>>,
+    /// The only sorted chunk so far. With the second, both move to `spilled_runs`.
+    first_run: Option<SortedRun>,
     spilled_runs: Option<Runs>,
-    /// The running request that ingests a chunk of keys into the stores. Requests run one at a time, so that the stores
-    /// can check each chunk for duplicates against all earlier chunks.
-    pending_load: Option<BoxFuture<'static, Result<(), kv::Error>>>,
+    /// The running requests that ingest keys, oldest first. Their key ranges never overlap, so that the stores can
+    /// check each for duplicates against all earlier keys.
+    pending_loads: VecDeque<BoxFuture<'static, Result<(), kv::Error>>>,
+    sent_bytes: usize,
 }
 
 /// Converts a KV error of a bulk load to an SQL error. A duplicate key becomes a unique violation (23505).
@@ -50,7 +63,7 @@ fn to_sql_error(target: &Target, error: kv::Error) -> SqlError {
 }
 
 impl Loader {
-    /// Creates a loader that ingests keys in chunks of `chunk_bytes`, and uses up to four times that much memory. With
+    /// Creates a loader that sorts keys in chunks of `chunk_bytes`, and uses about five times that much memory. With
     /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
         let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
@@ -62,8 +75,11 @@ impl Loader {
             chunk_bytes,
             chunk,
             last_key,
+            pending_sort: None,
+            first_run: None,
             spilled_runs: None,
-            pending_load: None,
+            pending_loads: VecDeque::new(),
+            sent_bytes: 0,
         }
     }
 
@@ -79,57 +95,107 @@ impl Loader {
             unordered => *unordered = None,
         }
         self.chunk.push(key, value);
-        self.chunk.bytes() >= self.chunk_bytes
+        let limit = if self.last_key.is_some() { self.part_bytes() } else { self.chunk_bytes };
+        if self.chunk.bytes() >= SMALL_BYTES {
+            self.chunk.reserve_for(limit);
+        }
+        self.chunk.bytes() >= limit
+    }
+
+    fn part_bytes(&self) -> usize {
+        (self.sent_bytes / 4).clamp(PART_BYTES.0, PART_BYTES.1).min(self.chunk_bytes)
     }
 
     /// Flushes the buffered chunk of keys. If all keys so far arrived in ascending order, the chunk is sent to the
-    /// stores. Otherwise it is sorted and written to a temporary file, to be merged later.
+    /// stores. Otherwise it is sorted, to be merged later.
     ///
     /// Fails with 23505 for a duplicate key, and with 53100 if the temporary file cannot grow.
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
-            return self.load_chunk(chunk).await;
+            return self.start_load(chunk, PARTS_IN_FLIGHT).await;
         }
-        let run = chunk.sort().map_err(|error| to_sql_error(&self.target, error))?;
+        let previous = self.wait_for_sort().await?;
+        self.pending_sort = Some(self.client.sort_in_background(chunk));
+        if self.first_run.is_none() && self.spilled_runs.is_none() {
+            self.first_run = previous;
+            return Ok(());
+        }
         let runs = match &mut self.spilled_runs {
             Some(runs) => runs,
             none => none.insert(Runs::new(&self.space)?),
         };
-        runs.add(run, self.chunk_bytes / PIECES)?;
+        self.first_run
+            .take()
+            .into_iter()
+            .chain(previous)
+            .try_for_each(|run| runs.add(run, self.chunk_bytes / PIECES))?;
         // Each sorted run adds to the memory that the final merge needs. Once that reaches `chunk_bytes`, merge and
         // ingest the runs collected so far. This also limits the size of the temporary file.
-        if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
+        if runs.merge_bytes >= self.chunk_bytes { self.load_runs(Vec::new()).await } else { Ok(()) }
     }
 
     /// Loads the remaining keys, and waits for all loads. Fails as [`Loader::advance`] does.
     pub async fn finish(&mut self) -> SqlResult<()> {
-        if self.spilled_runs.is_some() {
+        if self.last_key.is_some() {
             self.advance().await?;
-            self.load_runs().await?;
+        } else {
+            let mut runs = Vec::from_iter(self.first_run.take());
+            runs.extend(self.wait_for_sort().await?);
+            self.pending_sort = Some(self.client.sort_in_background(std::mem::take(&mut self.chunk)));
+            runs.extend(self.wait_for_sort().await?);
+            self.load_runs(runs).await?;
         }
-        let chunk = std::mem::take(&mut self.chunk);
-        self.load_chunk(chunk).await?;
-        self.load_chunk(SortedRunBuilder::default()).await
+        self.wait_for_loads(0).await
     }
 
-    async fn load_runs(&mut self) -> SqlResult<()> {
-        let Some(runs) = self.spilled_runs.take() else { return Ok(()) };
-        let (mut merge, target) = (runs.merge(), Arc::clone(&self.target));
-        while let Some(chunk) = merge.next(self.chunk_bytes, |error| to_sql_error(&target, error))? {
-            self.load_chunk(chunk).await?;
+    async fn wait_for_sort(&mut self) -> SqlResult<Option<SortedRun>> {
+        let Some(sort) = self.pending_sort.take() else { return Ok(None) };
+        sort.await.map(Some).map_err(|error| to_sql_error(&self.target, error))
+    }
+
+    /// Merges `runs` and the runs in the temporary file, and starts to ingest the result.
+    async fn load_runs(&mut self, mut runs: Vec<SortedRun>) -> SqlResult<()> {
+        // The earlier keys may lie between these.
+        self.wait_for_loads(0).await?;
+        let target = Arc::clone(&self.target);
+        let refusal = |error| to_sql_error(&target, error);
+        if let Some(mut file) = self.spilled_runs.take() {
+            runs.into_iter().try_for_each(|run| file.add(run, self.chunk_bytes / PIECES))?;
+            let mut merge = file.merge();
+            while let Some(chunk) = merge.next(self.chunk_bytes, refusal)? {
+                // Such a chunk is as large as two parts.
+                self.start_load(chunk, PARTS_IN_FLIGHT.div_ceil(2)).await?;
+            }
+            return Ok(());
+        }
+        while runs.iter().any(|run| run.first_key().is_some()) {
+            let part = SortedRunBuilder::merge_from(&mut runs, self.part_bytes()).map_err(refusal)?;
+            self.start_load(part, PARTS_IN_FLIGHT).await?;
         }
         Ok(())
     }
 
-    /// Waits until the stores have ingested the previous chunk of keys, then starts ingesting `chunk` unless it is
-    /// empty.
-    async fn load_chunk(&mut self, chunk: SortedRunBuilder) -> SqlResult<()> {
-        if let Some(loading) = self.pending_load.take() {
-            loading.await.map_err(|error| to_sql_error(&self.target, error))?;
+    /// Starts to ingest `keys`, as one of at most `parallelism` running loads.
+    async fn start_load(&mut self, keys: SortedRunBuilder, parallelism: usize) -> SqlResult<()> {
+        if !keys.is_empty() {
+            self.wait_for_loads(parallelism - 1).await?;
+            self.sent_bytes += keys.bytes();
+            self.pending_loads.push_back(self.client.load_in_background(keys, self.rejects_duplicates));
         }
-        self.pending_load = (!chunk.is_empty()).then(|| self.client.load_in_background(chunk, self.rejects_duplicates));
         Ok(())
+    }
+
+    /// Waits until at most `count` loads are running. After a failure it waits for all, so that none of them writes
+    /// after the caller has deleted the range.
+    async fn wait_for_loads(&mut self, count: usize) -> SqlResult<()> {
+        let mut result = Ok(());
+        while (self.pending_loads.len() > count || result.is_err())
+            && let Some(load) = self.pending_loads.pop_front()
+        {
+            result = result.and(load.await);
+        }
+        result.map_err(|error| to_sql_error(&self.target, error))
     }
 }
 
@@ -140,20 +206,20 @@ struct RunSegment {
 }
 
 /// Sorted runs in one temporary file.
-struct Runs {
+pub(super) struct Runs {
     file: SpillFile,
     segments: Vec<RunSegment>,
     /// The memory, in bytes, that merging these runs may need besides its output. The merge holds at most one piece of
     /// each run, so this is the sum of each run's largest piece.
-    merge_bytes: usize,
+    pub(super) merge_bytes: usize,
 }
 
 impl Runs {
-    fn new(space: &SpillSpace) -> SqlResult<Runs> {
+    pub(super) fn new(space: &SpillSpace) -> SqlResult<Runs> {
         Ok(Runs { file: space.file()?, segments: Vec::new(), merge_bytes: 0 })
     }
 
-    fn add(&mut self, mut run: SortedRun, piece_bytes: usize) -> SqlResult<()> {
+    pub(super) fn add(&mut self, mut run: SortedRun, piece_bytes: usize) -> SqlResult<()> {
         let mut largest = 0;
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
             let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
@@ -164,14 +230,14 @@ impl Runs {
         Ok(())
     }
 
-    fn merge(mut self) -> RunMerger {
+    pub(super) fn merge(mut self) -> RunMerger {
         self.segments.sort_unstable_by(|a, b| b.first_key.cmp(&a.first_key));
         RunMerger { file: self.file, unread_segments: self.segments, buffered_rows: SortedRunBuilder::default() }
     }
 }
 
 /// The state of an external merge sort's last phase, which yields the rows of all sorted runs in key order.
-struct RunMerger {
+pub(super) struct RunMerger {
     file: SpillFile,
     /// The pieces of the sorted runs that the merge has not read yet. The one with the smallest first key is last.
     unread_segments: Vec<RunSegment>,
@@ -182,7 +248,7 @@ struct RunMerger {
 
 impl RunMerger {
     /// Returns the next chunk of merged rows, which may be empty, or `None` when all runs are consumed.
-    fn next(
+    pub(super) fn next(
         &mut self,
         chunk_bytes: usize,
         refusal: impl Fn(kv::Error) -> SqlError,

@@ -5,6 +5,7 @@
 //! ```text
 //!   fast path, COPY, foreign-key actions ─► Target::{insert, update, delete} ─┬─► RowWriter ─► PendingKeys::verify
 //!   the executor, row by row ─────────────────────────────────────────────────┘
+//!   large statements that nothing observes ► RunWriter
 //!   bulk loads, table rewrites ───────────► BulkWriter::push
 //! ```
 //!
@@ -16,6 +17,7 @@ pub mod bulk;
 pub mod conflict;
 pub mod expression_indexes;
 mod history_budget;
+pub mod load;
 pub mod loader;
 pub mod locking;
 pub mod order;
@@ -23,13 +25,16 @@ mod pending_keys;
 pub mod recorder;
 mod row_ids;
 mod row_writer;
+mod run_writer;
 pub mod speculation;
 pub mod target;
 
 pub use batch::{InsertLocks, WriteOptions};
 pub use bulk::BulkWriter;
+pub use load::{LoadWriter, MIN_LOAD_ROWS};
 pub use locking::{ConflictCheck, Isolation, RowLocking};
 pub use pending_keys::{MAX_ROWS_WITH_PARENTS, PendingKeys};
 pub use row_ids::RowIds;
 pub use row_writer::{NewVersion, RowWriter, sequential_order};
+pub use run_writer::{RowBatch, RowBatchInFlight, RunWriter};
 pub use target::Target;

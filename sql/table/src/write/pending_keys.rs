@@ -98,7 +98,7 @@ impl PendingKeys {
 
 /// Locks the new unique `keys`, and returns the position of the first one that already exists. Rows committed after the
 /// transaction's snapshot count too. The keys in `others` are only locked.
-async fn lock_and_find_duplicate(
+pub(super) async fn lock_and_find_duplicate(
     target: &Target,
     txn: &Txn,
     locking: &RowLocking,

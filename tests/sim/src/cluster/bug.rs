@@ -79,6 +79,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::TornApply),
     #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::ApplyOutOfOrder),
+    #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::CutLogVotes),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::UnmarkedSnapshot),
@@ -108,6 +110,20 @@ pub const BUGS: &[Bug] = &[
     Bug::Store(raftstore::Planted::LeadWithoutPd),
     #[cfg(feature = "planted-bugs")]
     Bug::Store(raftstore::Planted::LeadOnFullDisk),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Store(raftstore::Planted::UncutRun),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::CachesSkipRuns),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FeedSkipsRuns),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::FollowerSkipsRuns),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::GcSkipsRuns),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::ValidationSkipsRuns),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::LateRunReplacesWrite),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipMaxTs),
     #[cfg(feature = "planted-bugs")]

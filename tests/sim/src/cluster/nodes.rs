@@ -39,6 +39,8 @@ use crate::{
 
 /// The initial number of user regions, so that the workloads' tables lie in separate regions.
 const USER_REGIONS: u32 = 3;
+/// The number of keys from which a write uses run locks.
+const RUN_KEYS: usize = 4;
 /// GC rules that collect old versions within a second or two, so that readers race with GC.
 pub const HASTY_GC: node::GcRules = node::GcRules {
     retention_ms: 200,
@@ -58,6 +60,10 @@ pub trait Application: Send + Sync + 'static {
     /// bug.
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
         kv::ClientConfig::default()
+    }
+    /// Whether the kv client keeps its configured threshold for run locks, which no workload would reach.
+    fn keeps_run_keys(&self) -> bool {
+        false
     }
     /// The zone that a node is labelled with.
     fn zone(&self, _: NodeIndex) -> Option<&'static str> {
@@ -151,6 +157,7 @@ impl<T: Application> Nodes<T> {
     fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
         let bug = cluster.settings.bug;
         let client = cluster.software.application.client_config(rng);
+        let run_keys = if cluster.software.application.keeps_run_keys() { client.run_keys } else { RUN_KEYS };
         NodeConfig {
             address: address(index),
             sql_address: String::new(),
@@ -172,7 +179,7 @@ impl<T: Application> Nodes<T> {
                 sync_every: SYNC_EVERY,
                 ..StoreConfig::new(StoreId(0), rng.random())
             },
-            client: kv::ClientConfig { seed: rng.random(), plant: bug.kv_bug(), ingest_bytes: 0, ..client },
+            client: kv::ClientConfig { seed: rng.random(), plant: bug.kv_bug(), ingest_bytes: 0, run_keys, ..client },
             caches: blocks::LIMITS,
             verify_every: Duration::ZERO,
             rules: bug.adjust_pd_rules(cluster.software.rules.clone()),
@@ -423,6 +430,11 @@ fn count_kv_request(world: &World, asked: &Asked, answered: &Answered) {
         }
         (Asked::Prewrite(r), Answered::Prewrite(p)) if r.async_commit && p.errors.is_empty() => {
             world.count("locks of async commits", r.mutations.len() as u64)
+        }
+        (Asked::Prewrite(r), Answered::Prewrite(p)) if r.allows_runs && p.errors.is_empty() => {
+            world.count("two-phase prewrites of runs", u64::from(r.spill == 0));
+            world.count("sorted writes", u64::from(r.sorted.is_some()));
+            world.count("sorted writes skipped", p.skipped.len() as u64);
         }
         (Asked::Validate(_), Answered::Validate(v)) if v.error.is_none() => world.count("reads as they were", 1),
         (_, Answered::Speculation(s)) if s.are_reads_current => world.count("speculations accepted", 1),

@@ -19,6 +19,7 @@ mod exclusion;
 mod foreign_keys;
 mod indexed;
 mod integrity;
+mod large_writes;
 mod migrations;
 mod placement;
 mod registers;
@@ -48,6 +49,7 @@ pub use exclusion::ExclusionWorkload;
 pub use foreign_keys::ForeignKeyWorkload;
 pub use indexed::{IndexWorkload, long_memory};
 pub use integrity::checked;
+pub use large_writes::LargeWriteWorkload;
 pub use migrations::Migrations;
 pub use placement::{Placement, ZONES};
 pub use schema::Schema;
@@ -71,9 +73,14 @@ const ROWS: std::ops::Range<i64> = 0..64;
 
 /// Draws a random region split key. It has the form of a row key in a table with a bigint primary key.
 fn random_split_key(rng: &mut ChaCha8Rng) -> Bytes {
-    let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, rng.random_range(TABLE_IDS), 0)[..]);
+    row_key(rng.random_range(TABLE_IDS), rng.random_range(ROWS))
+}
+
+/// Returns the key of a row in a table with a bigint primary key.
+pub fn row_key(table: u32, id: i64) -> Bytes {
+    let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, table, 0)[..]);
     // Flip the sign bit, as `table::codec` does to order integers.
-    key.put_i64(rng.random_range(ROWS) ^ i64::MIN);
+    key.put_i64(id ^ i64::MIN);
     key.freeze()
 }
 
@@ -86,6 +93,8 @@ pub enum Gateways {
     Patient,
     /// All kv clients have the default timeouts, and the nodes are labelled with the zones in [`ZONES`].
     Zoned,
+    /// All kv clients have the default timeouts, and the default threshold for run locks.
+    Production,
 }
 
 impl Application for Gateways {
@@ -97,6 +106,10 @@ impl Application for Gateways {
             true => kv::ClientConfig { operation_timeout: IMPATIENT, outcome_grace: IMPATIENT_GRACE, ..patient },
             false => patient,
         }
+    }
+
+    fn keeps_run_keys(&self) -> bool {
+        *self == Gateways::Production
     }
 
     fn zone(&self, node: NodeIndex) -> Option<&'static str> {

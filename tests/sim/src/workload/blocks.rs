@@ -178,6 +178,10 @@ async fn write(client: &kv::Client, environment: &mut SessionEnvironment) -> Res
             false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
         }
     }
+    if environment.rng.random_bool(0.1) {
+        let keys = (environment.rng.random_range(0..12)..KEYS).step_by(12).map(key).collect();
+        super::large::put_sorted(&txn, keys, &txn.start_ts().0.to_be_bytes()).await?;
+    }
     txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
 }
 

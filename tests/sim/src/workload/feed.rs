@@ -231,6 +231,13 @@ impl FeedWorkload {
                 txn.roll_back_to(&savepoint).await?;
             }
         }
+        if environment.rng.random_bool(0.5) {
+            // Few keys that lie far apart cause few conflicts, and make a run that most splits cut.
+            let (index, first) =
+                (BUSY[environment.rng.random_range(0..BUSY.len())], environment.rng.random_range(0..8));
+            let keys = (first..KEYS).step_by(8).map(|number| key(index, number)).collect();
+            super::large::put_sorted(&txn, keys, &txn.start_ts().0.to_be_bytes()).await?;
+        }
         let open = environment.rng.random_range(Duration::ZERO..OPEN_MAX);
         environment.world.sleep(environment.owner, open).await;
         if environment.rng.random_bool(0.25) {

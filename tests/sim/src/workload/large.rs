@@ -7,11 +7,12 @@ use std::{collections::BTreeMap, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use kv::{CommitOptions, Error};
+use kv::{CommitOptions, Error, SortedRunBuilder, SortedWrite};
+use proto::wire::MutationKind;
 use rand_chacha::ChaCha8Rng;
 
 use super::bank::{
-    ACCOUNTS, Accounts, BankContents, Outcome, Pause, account_key, counter_key, decode_balance, encode_number,
+    ACCOUNTS, Accounts, BankContents, Outcome, Pause, TABLES, account_key, counter_key, decode_balance, encode_number,
     encode_transfer, error_outcome, read_all, read_balances, read_counter, record_key,
 };
 use crate::{
@@ -22,8 +23,18 @@ use crate::{
 
 /// One in this many bank transfers pauses for longer than a lock's TTL.
 const SLOW_ONE_IN: u64 = 8;
+/// One in this many bank transfers first empties all accounts of the payer's table by sorted writes.
+const SORTED_ONE_IN: u64 = 3;
 /// How long a slow transfer pauses.
 const SLOW: Duration = Duration::from_secs(4);
+
+/// Sets the distinct `keys` to `value` by sorted writes, and buffers the writes that are skipped.
+pub(super) async fn put_sorted(txn: &kv::Txn, keys: Vec<Bytes>, value: &[u8]) -> Result<(), Error> {
+    let (mut rows, write) = (SortedRunBuilder::default(), SortedWrite { kind: MutationKind::Put, tag: 0, value });
+    keys.iter().for_each(|key| rows.push(key, write.encode(&mut Vec::new())));
+    let part = txn.send_sorted(rows.sort()?, txn.start_ts()).await?;
+    txn.finish_sorted(&part).await?.rows().try_for_each(|(key, _)| txn.put(key.to_vec(), value.to_vec()))
+}
 
 /// Configures the simulated nodes with such tiny transaction write buffers that transactions flush their writes to the
 /// stores at every opportunity.
@@ -67,6 +78,12 @@ impl LargeClient {
         }
         txn.put(account_key(from), encode_number(source + 1))?;
         txn.make_room().await?;
+        if id.is_multiple_of(SORTED_ONE_IN) {
+            let place = txn.savepoint();
+            let keys = (from % TABLES..ACCOUNTS).step_by(TABLES as usize).map(account_key).collect();
+            put_sorted(&txn, keys, &encode_number(0)).await?;
+            txn.roll_back_to(&place).await?;
+        }
         let place = txn.savepoint();
         // Empty the payer's account and an unrelated one, flush these writes, and then roll them back to the savepoint.
         let other = (0..ACCOUNTS).find(|account| ![from, to].contains(account)).unwrap_or_default();

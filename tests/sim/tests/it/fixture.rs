@@ -36,7 +36,7 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     let world = World::new(1, NODES);
     let disabled = pd::scheduler::SCHEDULERS.iter().map(|scheduler| scheduler.name.to_owned()).collect();
     let rules = node::Rules { disabled, ..node::Rules::default() };
-    let cluster = Nodes::cluster_with(world.clone(), NODES, Settings { bug }, Gateways::Patient, rules);
+    let cluster = Nodes::cluster_with(world.clone(), NODES, Settings { bug }, Gateways::Production, rules);
     (0..NODES).for_each(|node| cluster.boot(node));
     let result = Arc::new(Mutex::new(None::<T>));
     let (slot, fixture) = (Arc::clone(&result), Fixture { world: world.clone(), cluster: cluster.clone() });

@@ -6,6 +6,8 @@ mod fixture;
 mod planted;
 #[cfg(feature = "sql")]
 mod round_trips;
+#[cfg(feature = "sql")]
+mod runs;
 mod runtime;
 #[cfg(feature = "sql")]
 mod saved_requests;

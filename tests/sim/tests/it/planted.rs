@@ -6,6 +6,7 @@
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
+//! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
 //! - `ValidateBeforeLocks` in `speculation.rs`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 
@@ -62,6 +63,11 @@ fn a_cut_log_that_votes_is_found() {
 #[test]
 fn an_apply_in_two_halves_is_found() {
     must_be_found(Kind::Stores, 50, Bug::Store(Store::TornApply));
+}
+
+#[test]
+fn an_entry_that_overtakes_the_apply_thread_is_found() {
+    must_be_found(Kind::Stores, 5, Bug::Store(Store::ApplyOutOfOrder));
 }
 
 #[test]

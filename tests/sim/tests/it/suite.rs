@@ -85,6 +85,7 @@ fn registers_in_stores_are_linearizable() {
             "lease reads",
             "snapshots",
             "relapses",
+            "applies beside the apply thread",
             "regions that fell asleep",
             "sleeping leaders killed",
             "reads by quorum",
@@ -174,6 +175,7 @@ fn money_is_neither_made_nor_lost_in_transactions_that_spill() {
         &[
             "elections",
             "spilled transactions committed",
+            "sorted writes skipped",
             "transfers in conflict",
             "snapshots of the bank",
             "increments",
@@ -190,6 +192,7 @@ fn column_blocks_agree_with_the_row_store_and_loads_survive() {
             "rows changed",
             "snapshots read twice",
             "replicas warmed up",
+            "sorted writes",
             "files ingested",
             "versions collected",
         ],
@@ -212,6 +215,10 @@ fn replaying_the_change_feed_gives_the_tables() {
         "locks of async commits",
         "spilled transactions committed",
         "spilled transactions rolled back",
+        "sorted writes",
+        "runs cut",
+        "merges beside runs",
+        "snapshots beside runs",
         "loaded ranges followed",
         "changes replayed",
         "consumers compared",
@@ -291,6 +298,26 @@ fn transactions_of_one_snapshot_show_nothing_but_write_skew() {
 fn transactions_that_see_what_is_committed_do_not_go_round_in_circles() {
     let required = ["crashes", "lists read and appended to", "locks of async commits"];
     suite_of(Kind::AppendCommitted, (seeds() / 2).max(1), &required);
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn large_statements_are_atomic_and_lose_no_update() {
+    let required = [
+        "crashes",
+        "splits",
+        "versions collected",
+        "sorted writes skipped",
+        "two-phase prewrites of runs",
+        "large updates",
+        "large updates in a block",
+        "large deletes undone",
+        "large inserts",
+        "large cascades",
+        "small updates",
+        "totals checked",
+    ];
+    suite_of(Kind::LargeWrite, seeds(), &required);
 }
 
 #[cfg(feature = "sql")]

@@ -6,4 +6,5 @@ mod membership;
 pub(crate) mod placement;
 mod placement_rules;
 mod regions;
+mod ttl;
 mod upgrade;

@@ -1,8 +1,12 @@
 //! Region splits through SQL on a real process, checked with `flaredb.regions` and EXPLAIN.
 
-use std::process::Command;
+use std::{cell::Cell, process::Command, time::Duration};
 
-use tests::cluster::{Cluster, binary, output, rows};
+use anyhow::ensure;
+use tests::{
+    cluster::{Cluster, binary, output, rows},
+    wait,
+};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 #[tokio::test]
@@ -31,6 +35,45 @@ async fn secondary_indexes_are_split() {
     refused(&client, "ALTER INDEX t_city SPLIT AT VALUES ('a', 1, 2)", "42601").await;
     refused(&client, "ALTER INDEX t_city SPLIT INTO 2", "0A000").await;
     refused(&client, "ALTER INDEX t_tags SPLIT AT VALUES ('{1}')", "0A000").await;
+}
+
+#[tokio::test]
+async fn regions_keep_their_size_under_a_large_transaction() {
+    const SPLIT_BYTES: i64 = 4 << 20;
+    const LIMIT: Duration = Duration::from_secs(90);
+    let cluster = Cluster::launch_with(1, &["--split-size", "4"], false);
+    cluster.wait_ready().await;
+    let connect = async || cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    let (writer, watcher, is_written) = (connect().await, connect().await, Cell::new(false));
+    rows(&writer, "CREATE TABLE t (k int PRIMARY KEY, v text)").await;
+    rows(&writer, "INSERT INTO t VALUES (0, '')").await;
+    let sizes = async || {
+        let sql = "SELECT approximate_bytes FROM flaredb.regions WHERE 't' = ANY (string_to_array(table_names, ','))";
+        let sizes = Vec::<i64>::from_iter(watcher.query(sql, &[]).await?.iter().map(|row| row.get(0)));
+        assert!(sizes.iter().all(|bytes| *bytes <= 3 * SPLIT_BYTES), "{sizes:?}");
+        anyhow::Ok(sizes)
+    };
+    let write = async {
+        // A row fills a block of RocksDB, so the 48 MB are hardly compressed.
+        let noise = rows(&writer, "SELECT string_agg(md5(n::text), '') FROM generate_series(1, 600) n").await;
+        rows(&writer, &format!("BEGIN; INSERT INTO t SELECT n, '{noise}' FROM generate_series(1, 2500) n")).await;
+        is_written.set(true);
+    };
+    let watch = wait::until("the locks are cut into regions", LIMIT, || async {
+        let sizes = sizes().await?;
+        ensure!(is_written.get() && sizes.len() >= 5, "{sizes:?}");
+        Ok(())
+    });
+    tokio::join!(write, watch);
+    rows(&writer, "COMMIT").await;
+    assert_eq!(rows(&writer, "SELECT count(*) FROM t").await, "2501");
+    wait::until("the regions are neither too large nor slivers", LIMIT, || async {
+        let sizes = sizes().await?;
+        let mean = sizes.iter().sum::<i64>() / sizes.len().max(1) as i64;
+        ensure!(mean >= SPLIT_BYTES / 3 && sizes.iter().all(|bytes| *bytes <= SPLIT_BYTES), "{sizes:?}");
+        Ok(())
+    })
+    .await;
 }
 
 async fn refused(client: &Client, sql: &str, sqlstate: &str) {

@@ -35,6 +35,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE OPERATOR FAMILY hashes USING hash"),
     (3, "CREATE EXTENSION ltree"),
     (3, "SELECT xmin FROM t"),
+    (3, "CREATE TABLE visits (e timestamptz) WITH (ttl_expiration_expression = 'e')"),
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
 ];
 

@@ -8,6 +8,8 @@ use super::none;
 const PURE: &[&str] = &[
     "proto/src/",
     "history/src/",
+    "raftstore/src/apply/cost.rs",
+    "raftstore/src/apply/router.rs",
     "raftstore/src/region/",
     "raftstore/src/store/",
     "raftstore/src/keys.rs",

@@ -238,7 +238,9 @@ impl DatabaseCopy<'_> {
         }
         // Adding a table to a catalog resolves the functions that its expressions call.
         for table in self.tables() {
-            self.new_catalog.put(Arc::new(self.ids.table(&table)));
+            let table = self.ids.table(&table);
+            let paused_table = table.with_ttl_paused().filter(|_| self.source.kind == SourceKind::Backup);
+            self.new_catalog.put(Arc::new(paused_table.unwrap_or(table)));
         }
         user_types::learn(&self.new_catalog);
     }

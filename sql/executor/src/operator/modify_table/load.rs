@@ -1,30 +1,53 @@
-//! Turns a plain INSERT of many rows into a bulk load, if the session allows one for the table.
+//! Turns a plain INSERT of many rows into a load ([`LoadWriter`]), whose foreign keys are checked as one join.
 //!
-//! The first rows are buffered in memory until it is clear whether a bulk load will be used. Writing them normally
-//! would rule it out, because a load cannot start on a table that the transaction has already written.
+//! The first rows are buffered in memory until it is clear that they are many. Writing them normally would rule out a
+//! load of files, which cannot start on a table that the transaction has already written.
+//!
+//! Of a partitioned table, a few partitions at a time have a writer: those that get many rows of a batch. The rows of
+//! the others are inserted normally.
 
-use catalog::{error::SqlResult, types::Datum};
+use std::{collections::BTreeMap, sync::Arc};
+
+use catalog::{
+    error::{SqlResult, SqlState},
+    types::Datum,
+};
 use planner::plan::{ModifyTable, NodeKind, ResultTable};
-use table::{counters::Counter, write::BulkWriter};
+use table::{
+    constraint::RowChange,
+    counters::Counter,
+    write::{LoadWriter, MIN_LOAD_ROWS},
+};
 
 use super::{ModifyTableCall, is_plain_insert, row::row_bytes};
 use crate::operator::row_buffer::BATCH_ROWS;
 
-/// The number of rows from which a bulk load is worthwhile.
+/// The number of rows from which a load of files is worthwhile.
 const LOAD_ROWS: usize = 8192;
-/// The number of bytes from which a bulk load is worthwhile.
+/// The number of bytes from which a load of files is worthwhile.
 const LOAD_BYTES: usize = 4 << 20;
+/// A load of runs needs at most this many times [`kv::Client::min_run_keys`] rows.
+const RUN_KEYS_FACTOR: usize = 8;
+/// The maximum number of partitions with a writer. Each writer has its own sort buffers.
+const MAX_WRITERS: usize = 8;
+/// The total size, in bytes, of these buffers at which all partitions' writers are finished and started anew.
+const MAX_SORT_BYTES: usize = 48 << 20;
 
 #[derive(Default)]
 pub(super) struct BulkLoad {
-    rows: Vec<Vec<Datum>>,
+    rows: Vec<(Arc<ResultTable>, Vec<Datum>)>,
     bytes: usize,
-    writer: Option<Box<BulkWriter>>,
+    /// The number of rows that the writers have received.
+    row_number: u64,
+    /// By the OID of their table.
+    writers: BTreeMap<u32, LoadWriter>,
+    /// Whether all further rows go to one writer, which checks their constraints.
+    pub checks_rows: bool,
 }
 
 impl BulkLoad {
-    pub fn has_begun(&self) -> bool {
-        self.writer.is_some()
+    fn is_full(&self) -> bool {
+        self.bytes >= LOAD_BYTES || self.rows.len() >= if self.checks_rows { BATCH_ROWS } else { LOAD_ROWS }
     }
 }
 
@@ -33,65 +56,131 @@ impl BulkLoad {
 pub(super) fn can_bulk_load(node: &ModifyTable) -> bool {
     let source = if let NodeKind::Project(project) = &*node.input.kind { &project.input } else { &node.input };
     is_plain_insert(node)
-        && !matches!(&*source.kind, NodeKind::Values(values) if values.rows.len() < LOAD_ROWS)
+        && !matches!(&*source.kind, NodeKind::Values(values) if values.rows.len() < MIN_LOAD_ROWS)
         && node.returning.is_none()
         && node.view_checks.is_none()
-        && node
-            .relation
-            .table
-            .as_ref()
-            .is_some_and(|table| table.family.partitioned_by.is_none() && !table.checks_new_rows())
+        && node.relation.table.is_some()
+        && node.relation.tables().all(|table| !table.has_deferrable_index() && !table.has_exclusion())
 }
 
 impl ModifyTableCall<'_, '_> {
-    pub(super) fn bulk_load_row(&mut self, table: &ResultTable, row: Vec<Datum>) -> SqlResult<()> {
+    pub(super) fn bulk_load_row(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>) -> SqlResult<()> {
         let Some(load) = &mut self.state.load else { return Ok(()) };
         load.bytes += row_bytes(&row);
-        load.rows.push(row);
-        if load.rows.len() < if load.has_begun() { BATCH_ROWS } else { LOAD_ROWS } && load.bytes < LOAD_BYTES {
-            return Ok(());
-        }
-        if !load.has_begun() {
-            load.writer = self
-                .execution
-                .backend
-                .begin_load(table.table(), self.execution.state.writes.commit_follows)?
-                .map(Box::new);
-        }
-        self.flush_load()
+        load.rows.push((Arc::clone(table), row));
+        if load.is_full() { self.flush_load() } else { Ok(()) }
     }
 
-    /// Passes the buffered rows to the bulk writer. If no bulk load has begun, inserts them normally instead, and gives
-    /// up bulk loading for the rest of the statement.
+    /// Writes the buffered rows. If no table has got a writer, the rest of the statement inserts its rows normally.
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
-        let (table, runtime) = (self.result_table(self.node.relation.oid)?, self.execution.runtime);
-        let Some(writer) = &mut load.writer else {
-            return load.rows.iter().try_for_each(|row| self.insert(&table, row, &[]));
-        };
-        self.session.reader.wrote(Counter::Inserted, table.table(), load.rows.len());
+        let min_keys = self.session.reader.main().client().min_run_keys();
+        let min_rows = min_keys.map_or(MIN_LOAD_ROWS, |keys| MIN_LOAD_ROWS.min(RUN_KEYS_FACTOR * keys));
+        if !load.checks_rows && (load.is_full() || load.rows.len() >= min_rows) {
+            self.choose_writers(&mut load)?;
+        }
+        let written = self.write_batch(&mut load);
+        // After a row has violated its own constraints, the writers can still find a duplicate among the earlier rows.
+        let own_errors = [SqlState::NOT_NULL_VIOLATION, SqlState::CHECK_VIOLATION];
+        if !load.writers.is_empty() && written.as_ref().err().is_none_or(|error| own_errors.contains(&error.sqlstate)) {
+            self.state.load = Some(load);
+        }
+        written
+    }
+
+    /// Starts the join, and writers for the tables that get many of the buffered rows.
+    fn choose_writers(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
+        let (backend, session) = (self.execution.backend, self.session);
+        let commit_follows = self.execution.state.writes.commit_follows;
+        // The queue of a foreign key's action exists already, and its other events may change the new rows.
+        if self.execution.state.writes.queue.is_none() {
+            self.execution.trigger_queue().events.join_parents(&session.constraints.spill, commit_follows);
+        }
+        // An enclosing statement would not see loaded files, and may have unique keys that are not verified yet.
+        if backend.is_nested() {
+            return Ok(());
+        }
+        let mut counts = BTreeMap::<u32, usize>::new();
+        load.rows.iter().for_each(|(table, _)| *counts.entry(table.oid).or_default() += 1);
+        let bytes = |writer: &LoadWriter| if let LoadWriter::Runs(runs) = writer { runs.buffered_bytes() } else { 0 };
+        let is_full = load.writers.values().map(bytes).sum::<usize>() > MAX_SORT_BYTES;
+        for oid in Vec::from_iter(load.writers.keys().copied().filter(|oid| is_full || !counts.contains_key(oid))) {
+            if let Some(mut writer) = load.writers.remove(&oid) {
+                self.execution.wait(writer.finish())?;
+            }
+        }
+        counts.retain(|oid, count| *count * 4 * MAX_WRITERS >= load.rows.len() && !load.writers.contains_key(oid));
+        for oid in counts.into_keys().take(MAX_WRITERS - load.writers.len()) {
+            let table = self.result_table(oid)?;
+            let storage_id = table.table().storage_id;
+            let mut writer = match oid == self.node.relation.oid && load.is_full() {
+                true => backend.begin_load(table.table(), commit_follows)?,
+                false => None,
+            };
+            // A partition may have got a trigger while the statement waited for its lock.
+            let triggers = table.triggers(pg::Operation::Insert);
+            let has_triggers = !triggers.before.is_empty() || !triggers.after.is_empty();
+            if writer.is_none() && !has_triggers && !session.reader.is_unpublished(storage_id) {
+                writer =
+                    LoadWriter::runs(session.reader.txn(storage_id), Arc::clone(&table.target), &session.constraints);
+            }
+            load.writers.extend(writer.map(|writer| (oid, writer)));
+        }
+        load.checks_rows = load.writers.contains_key(&self.node.relation.oid);
+        Ok(())
+    }
+
+    fn write_batch(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
+        let (rows, runtime, reader) = (std::mem::take(&mut load.rows), self.execution.runtime, &self.session.reader);
+        load.bytes = 0;
+        for (table, row) in rows.iter().filter(|(table, _)| !load.writers.contains_key(&table.oid)) {
+            self.insert(table, row, &[])?;
+        }
+        if load.writers.is_empty() {
+            return Ok(());
+        }
+        self.verify_keys(false)?;
+        let mut groups = Vec::from_iter(rows.chunk_by(|left, right| left.0.oid == right.0.oid));
+        groups.retain(|group| load.writers.contains_key(&group[0].0.oid));
         self.execution.wait(async {
-            for row in load.rows.drain(..) {
-                writer.push(&row, runtime).await?;
+            for group in &groups {
+                let table = &group[0].0;
+                let Some(writer) = load.writers.get_mut(&table.oid) else { continue };
+                reader.wrote(Counter::Inserted, table.table(), group.len());
+                for (_, row) in *group {
+                    load.row_number += 1;
+                    writer.insert(row, load.row_number, runtime).await?;
+                }
             }
             SqlResult::Ok(())
         })?;
-        load.bytes = 0;
-        self.state.load = Some(load);
-        Ok(())
+        groups.into_iter().flatten().try_for_each(|(table, row)| self.queue_constraints(table, RowChange::Insert(row)))
     }
 
     pub(super) fn finish_load(&mut self) -> SqlResult<()> {
         self.flush_load()?;
-        let writer = self.state.load.take().and_then(|load| load.writer);
-        writer.map_or(Ok(()), |writer| self.execution.backend.end_load(*writer))
+        for (oid, mut writer) in self.state.load.take().into_iter().flat_map(|load| load.writers) {
+            self.execution.wait(writer.finish())?;
+            if let LoadWriter::Files(_) = writer {
+                let (table, backend) = (self.result_table(oid)?, self.execution.backend);
+                if !self.execution.trigger_queue().events.is_empty() {
+                    self.execution
+                        .lock_tables(&self.session.constraints.catalog.reached_by_insert(table.table().id))?;
+                }
+                backend.end_load(&mut self.execution.trigger_queue().events)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Ends the bulk load after a row has failed. The buffered rows are flushed first: they precede the failed row, so
-    /// an error in one of them must be reported instead.
+    /// Ends the load after a row has failed. The rows before it are written first, because an error in one of them must
+    /// be reported instead.
     pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
-        self.flush_load()?;
-        self.state.load = None;
-        Ok(())
+        let flushed = self.flush_load();
+        let writers = self.state.load.take().into_iter().flat_map(|load| load.writers.into_values());
+        for mut writer in writers.filter(|writer| matches!(writer, LoadWriter::Runs(_))) {
+            self.execution.wait(writer.finish())?;
+        }
+        flushed
     }
 }

@@ -91,8 +91,19 @@ impl ModifyTableCall<'_, '_> {
         if self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
-        if self.state.locks.ahead.is_empty() && self.may_read_ahead() {
-            self.state.rows.fill(&node.input, self.execution, BATCH_ROWS);
+        if self.state.row_number > 1
+            && self.state.rows.len() == 0
+            && self.state.write_ahead.is_none()
+            && node.kind != WriteKind::Insert
+        {
+            self.try_begin_write_ahead()?;
+        }
+        if self.state.write_ahead.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
+            self.advance_batch()?;
+        }
+        if self.state.locks.ahead.is_empty() && !self.is_written_ahead(0) && self.may_read_ahead() {
+            let count = self.lock_batch_rows();
+            self.state.rows.fill(&node.input, self.execution, count);
             if self.state.rows.len() > usize::from(self.state.unfinished_updates.is_empty()) {
                 self.verify_keys(false)?;
                 match &node.old_row {
@@ -107,6 +118,11 @@ impl ModifyTableCall<'_, '_> {
             self.state.locks.current = LockState::Current(mode);
         }
         Ok(has_row)
+    }
+
+    /// Returns whether the buffered row at position `at` is already written, and so needs no lock.
+    fn is_written_ahead(&self, at: usize) -> bool {
+        matches!(self.state.write_ahead.as_ref().and_then(|ahead| ahead.current_rows.get(at)), Some(Some(row)) if row.is_written)
     }
 
     fn may_read_ahead(&self) -> bool {
@@ -140,7 +156,12 @@ impl ModifyTableCall<'_, '_> {
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let (reader, input) = (&self.session.reader, &self.node.input);
-        let mut count = self.state.rows.len().min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
+        let available = self
+            .state
+            .write_ahead
+            .as_ref()
+            .map_or(self.state.rows.len(), |ahead| ahead.current_rows.len().min(BATCH_ROWS));
+        let mut count = available.min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
         let (mut requests, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
         for at in 0..count {
             let column = |column| self.state.rows.value(input, at, column);
@@ -148,7 +169,8 @@ impl ModifyTableCall<'_, '_> {
             let table = self.result_table(oid)?;
             let txn = reader.txn(table.table().storage_id);
             // Ignore errors here. They are raised when the row itself is processed.
-            if self.needs_lock(&table)
+            if !self.is_written_ahead(at)
+                && self.needs_lock(&table)
                 && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
                 && let Ok(Some(mode)) = self.expected_mode(&table, at, &key, value)

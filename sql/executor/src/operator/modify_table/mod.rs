@@ -10,6 +10,7 @@ mod load;
 mod lock;
 mod row;
 mod upsert;
+mod write_ahead;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,6 +57,7 @@ pub(super) struct ModifyTableState {
     /// The stored value of the row that ON CONFLICT has found last.
     conflicting_value: bytes::Bytes,
     unfinished_updates: row::UnfinishedUpdates,
+    write_ahead: Option<Box<write_ahead::WriteAhead>>,
     load: Option<Box<load::BulkLoad>>,
     /// The number of rows and the approximate bytes written since the unique keys were last verified.
     unverified_size: (usize, usize),
@@ -75,6 +77,7 @@ impl Operator for ModifyTableState {
     fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
         self.rows.rescan(Demand::All);
+        self.write_ahead = None;
         self.is_only_write = modify_nodes(execution.plan).count() == 1;
         self.is_optimistic = execution.state.writes.is_repeatable
             && match node.kind {
@@ -203,6 +206,7 @@ impl ModifyTableCall<'_, '_> {
 
     fn finish(&mut self) -> SqlResult<()> {
         self.finish_load()?;
+        self.finish_entries()?;
         self.finish_updates()?;
         let writes = &self.execution.state.writes;
         let is_carried = writes.may_carry_keys

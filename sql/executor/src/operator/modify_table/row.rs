@@ -93,6 +93,10 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Processes an input row of UPDATE, DELETE or MERGE. Returns whether a row was written.
     pub(super) fn write_joined(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<bool> {
+        let mut prepared_row = self.state.write_ahead.as_mut().and_then(|ahead| ahead.current_rows.pop_front()?);
+        if let Some(row) = prepared_row.take_if(|row| row.is_written) {
+            return self.complete_written_row(row).map(|()| true);
+        }
         let node = self.node;
         while let Some((oid, key)) =
             row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key))
@@ -102,11 +106,17 @@ impl<'a> ModifyTableCall<'a, '_> {
                 Some(action) => &action.command,
             };
             let table = self.result_table(oid)?;
-            let old = self.stored_row(&table, &key, value)?;
+            let (old, new) = match prepared_row.take() {
+                Some(row) => (row.change.old, Some(row.change.row)),
+                None => (self.stored_row(&table, &key, value)?, None),
+            };
             self.note_unlocked(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
-                let change = self.evaluate_set_list(&table, key.clone(), old, assignments)?;
+                let change = match new {
+                    Some(row) => Change { old_key: key.clone(), old, row },
+                    None => self.evaluate_set_list(&table, key.clone(), old, assignments)?,
+                };
                 self.update(&table, change)?
             } else {
                 self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
@@ -227,7 +237,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         self.check_policy(policy, &table, &row)?;
         // During a bulk load, the bulk writer checks the row's constraints.
-        if self.state.load.as_ref().is_none_or(|load| !load.has_begun()) {
+        if self.state.load.as_ref().is_none_or(|load| !load.checks_rows) {
             self.check_row(&table, &row)?;
         }
         Ok(Some((table, row)))

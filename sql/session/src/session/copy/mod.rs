@@ -1,12 +1,13 @@
 //! COPY in a session.
 //!
-//! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has four ways to store rows:
+//! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has five ways to store rows:
 //!
 //! | table | how rows are stored |
 //! | --- | --- |
 //! | created in this transaction | committed immediately, in batches |
 //! | a view; with partitions, triggers or generated columns; or with WHERE | by the executor, see [`CopyInsert`] |
 //! | empty, and many rows arrive | by a bulk load, see [`staging`] |
+//! | not empty, and many rows arrive | as sorted runs of the transaction, see [`LoadWriter`] |
 //! | any other | through the transaction's buffer |
 
 mod copy_insert;
@@ -36,7 +37,7 @@ use syntax::{
 use table::{
     constraint::{ConstraintEnforcer, EventQueue, RowChange},
     counters::Counter,
-    write::{BulkWriter, ConflictCheck, Target, WriteOptions},
+    write::{ConflictCheck, LoadWriter, MIN_LOAD_ROWS, Target, WriteOptions},
 };
 
 use self::{copy_insert::CopyInsert, copy_target::view_as_table};
@@ -53,6 +54,8 @@ use crate::plan::PlanKind;
 const ROWS_AT_ONCE: usize = 1000;
 /// COPY FROM stores its parsed rows after this many bytes of input, even if they do not fill a batch.
 const BYTES_AT_ONCE: usize = 16 << 20;
+/// The statement's text for those who wait for the row locks of COPY FROM.
+const LABEL: &str = "COPY FROM STDIN";
 
 /// The state of a running COPY … TO STDOUT.
 pub struct CopyOut {
@@ -79,6 +82,8 @@ pub(super) struct CopyIn {
     sequence_columns: Vec<(usize, Sequence, Scalar)>,
     /// The rows that have been parsed but not stored yet.
     rows: Vec<Vec<Datum>>,
+    /// The input line of each of `rows`.
+    line_numbers: Vec<u64>,
     /// The number of input bytes received since rows were last stored.
     unstored_bytes: usize,
     is_announced: bool,
@@ -91,8 +96,8 @@ pub(super) struct CopyIn {
 }
 
 enum CopyInSink {
-    /// Rows are bulk-loaded into storage that other transactions cannot see yet, and committed in batches.
-    Bulk(Box<BulkWriter>),
+    /// Rows are sorted, and written as files or runs.
+    Bulk(LoadWriter),
     /// No destination is chosen yet: rows are collected until there are enough for a bulk load.
     Undecided,
     /// Rows go into the transaction's write buffer, which is written to the stores when it is full.
@@ -167,7 +172,8 @@ impl CopyIn {
     /// an error can be attributed to the input line that was just read.
     fn batch_size(&self) -> usize {
         match &self.sink {
-            CopyInSink::Bulk(_) if self.sequence_columns.is_empty() && !self.target.table.checks_new_rows() => 1,
+            CopyInSink::Bulk(_) if !self.sequence_columns.is_empty() => MIN_LOAD_ROWS,
+            CopyInSink::Bulk(LoadWriter::Files(_)) if !self.target.table.checks_new_rows() => 1,
             CopyInSink::Bulk(_) | CopyInSink::Buffer | CopyInSink::Insert(_) | CopyInSink::Refusal(_) => ROWS_AT_ONCE,
             CopyInSink::Undecided => staging::MIN_ROWS,
         }
@@ -185,6 +191,7 @@ impl CopyIn {
                 insert.count(&row, &self.settings);
             }
             self.rows.push(row);
+            self.line_numbers.push(self.input.line_number());
             if self.rows.len() >= self.batch_size() {
                 self.store_rows(access).await?;
             }
@@ -199,16 +206,20 @@ impl CopyIn {
         }
     }
 
-    /// Decides whether COPY FROM uses a bulk load or the transaction's write buffer. Called before any row is stored.
+    /// Decides whether COPY FROM writes files, runs or the write buffer. Called before any row is stored.
     async fn choose_sink(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
-        self.sink = match staging::begin_load(access, &self.target.table, has_many).await? {
-            Some(writer) => {
-                self.target = writer.target().clone();
-                CopyInSink::Bulk(Box::new(writer))
-            }
-            None => CopyInSink::Buffer,
-        };
+        let mut writer = None;
+        if has_many || self.rows.len() >= MIN_LOAD_ROWS {
+            let (table, txn, state) = (&self.target.table, access.txn().await?, access.constraint_state(LABEL)?);
+            self.checks.join_parents(&state.spill, self.is_autocommit);
+            let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
+            writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state));
+        }
+        if let Some(LoadWriter::Files(files)) = &writer {
+            self.target = files.target().clone();
+        }
+        self.sink = writer.map_or(CopyInSink::Buffer, CopyInSink::Bulk);
         Ok(())
     }
 
@@ -217,8 +228,16 @@ impl CopyIn {
         if matches!(self.sink, CopyInSink::Undecided) {
             self.choose_sink(access).await?;
         }
-        let mut rows = std::mem::take(&mut self.rows);
+        let stored = self.write_rows(access).await;
+        self.rows.clear();
+        self.line_numbers.clear();
         self.unstored_bytes = 0;
+        stored
+    }
+
+    async fn write_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
+        let is_line_by_line = self.batch_size() == 1 && self.rows.len() == 1;
+        let rows = &mut self.rows;
         if rows.is_empty() {
             return Ok(());
         }
@@ -227,7 +246,7 @@ impl CopyIn {
         }
         self.count += rows.len() as u64;
         if let Some(at) = self.target.table.row_id() {
-            for row in &mut rows {
+            for row in rows.iter_mut() {
                 row[at] = Datum::Int8(access.gateway.row_ids().next().await?);
             }
         }
@@ -237,25 +256,30 @@ impl CopyIn {
                 row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
-        let is_line_by_line = self.batch_size() == 1;
-        if is_line_by_line {
-            self.input.skip_checks();
-        }
         match &mut self.sink {
-            CopyInSink::Bulk(writer) => {
-                for row in &rows {
-                    writer.push(row, &self.settings).await.map_err(|error| {
-                        let is_of_line =
-                            is_line_by_line && rows.len() == 1 && error.sqlstate != SqlState::UNIQUE_VIOLATION;
-                        if is_of_line { self.input.in_line(error) } else { error }
-                    })?;
-                }
+            CopyInSink::Bulk(writer) if is_line_by_line => {
+                self.input.skip_checks();
+                writer.insert(&rows[0], 0, &self.settings).await.map_err(|error| match error.sqlstate {
+                    SqlState::UNIQUE_VIOLATION => error,
+                    _ => self.input.in_line(error),
+                })?;
             }
-            _ => write_to_buffer(access, &self.target, &rows, self.is_autocommit).await?,
+            CopyInSink::Bulk(writer) => {
+                let insert = async {
+                    for (row, line) in rows.iter().zip(&self.line_numbers) {
+                        let Err(error) = writer.insert(row, *line, &self.settings).await else { continue };
+                        let own_line = (error.sqlstate != SqlState::UNIQUE_VIOLATION).then_some(*line);
+                        return Err(at_line(error, &self.target.table, writer.failed_row().or(own_line)));
+                    }
+                    Ok(())
+                };
+                access.guard().run(Box::pin(insert)).await?;
+            }
+            _ => write_to_buffer(access, &self.target, rows, self.is_autocommit).await?,
         }
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let (state, (reader, _)) = (access.constraint_state("COPY FROM STDIN")?, access.reader().await?);
+            let (state, (reader, _)) = (access.constraint_state(LABEL)?, access.reader().await?);
             let integrity = ConstraintEnforcer { reader: &reader, state: &state };
             rows.iter().try_for_each(|row| {
                 integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
@@ -269,22 +293,17 @@ impl CopyIn {
         self.parse_rows(&mut session.transaction()).await?;
         self.store_rows(&mut session.transaction()).await?;
         match std::mem::replace(&mut self.sink, CopyInSink::Buffer) {
-            CopyInSink::Bulk(writer) => staging::end_load(&mut session.transaction(), *writer).await?,
+            CopyInSink::Bulk(mut writer) => {
+                let finished = session.guard().run(writer.finish()).await;
+                finished.map_err(|error| at_line(error, &self.target.table, writer.failed_row()))?;
+            }
             CopyInSink::Insert(insert) => {
                 gateway::thread::enter().await?;
                 self.count = insert.run(session)?;
             }
             CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
-        if self.checks.is_empty() {
-            return Ok(());
-        }
-        let (state, (reader, _)) =
-            (session.transaction().constraint_state("COPY FROM STDIN")?, session.transaction().reader().await?);
-        session
-            .guard()
-            .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut self.checks, &self.settings))
-            .await
+        staging::end_load(&mut session.transaction(), &mut self.checks, LABEL).await
     }
 }
 
@@ -369,7 +388,9 @@ impl Session {
             ),
             false => (
                 Input::new(target.clone(), copy, &settings, now_us)?,
-                initial_sink(&mut self.transaction(), &target, single).await?,
+                staging::begin_load(&mut self.transaction(), &table, false)
+                    .await?
+                    .map_or(CopyInSink::Undecided, CopyInSink::Bulk),
             ),
         };
         input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.view().session_snapshot()));
@@ -381,14 +402,18 @@ impl Session {
         };
         let sequence_columns = input.drawn().iter().map(sequence).collect::<SqlResult<Vec<_>>>()?;
         let space = &self.transaction.cumulative.spill;
-        let checks =
-            if matches!(sink, CopyInSink::Bulk(_)) { EventQueue::for_bulk_load(space) } else { EventQueue::new(space) };
+        let mut checks = EventQueue::new(space);
+        if matches!(sink, CopyInSink::Bulk(_)) {
+            checks = EventQueue::for_bulk_load(space);
+            checks.join_parents(space, single);
+        }
         self.copy_in = Some(Box::new(CopyIn {
             target,
             input,
             sink,
             sequence_columns,
             rows: Vec::new(),
+            line_numbers: Vec::new(),
             unstored_bytes: 0,
             is_announced: false,
             count: 0,
@@ -508,16 +533,10 @@ async fn resolve_and_lock_target(
     }
 }
 
-/// Chooses how COPY FROM stores rows when it does not need the executor: by bulk load or through the write buffer.
-/// If that depends on the number of rows, the choice is postponed.
-async fn initial_sink(access: &mut TransactionAccess<'_>, target: &Target, single: bool) -> SqlResult<CopyInSink> {
-    Ok(match staging::begin_load(access, &target.table, false).await? {
-        Some(writer) => CopyInSink::Bulk(Box::new(writer)),
-        None if single && staging::can_bulk_load(&target.table, access.settings.session_roles().replica) => {
-            CopyInSink::Undecided
-        }
-        None => CopyInSink::Buffer,
-    })
+/// Names the input line, if it is known, in the context of `error`.
+fn at_line(error: SqlError, table: &Table, line: Option<u64>) -> SqlError {
+    let Some(line) = line else { return error };
+    error.with_place(format!("COPY {}, line {line}", table.name))
 }
 
 async fn write_to_buffer(
@@ -528,7 +547,7 @@ async fn write_to_buffer(
 ) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
     let txn = access.txn().await?;
-    let locking = access.row_locking("COPY FROM STDIN")?;
+    let locking = access.row_locking(LABEL)?;
     // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
     // detects conflicts.
     let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The load holds only the statement's own ROW EXCLUSIVE lock, so other sessions read and write the table meanwhile.
-//! ACCESS EXCLUSIVE is held for the commit alone. That is why only a statement outside of a transaction block is staged.
+//! ACCESS EXCLUSIVE is held for the foreign key checks and the commit alone. That is why only a statement outside of a
+//! transaction block is staged.
 
 use std::sync::Arc;
 
@@ -22,9 +23,14 @@ use catalog::{
 };
 use ddl::{PendingDdl, constraint::foreign_key};
 use gateway::{Gateway, table_locks::TableLockRequest};
-use kv::ScanOptions;
-use proto::keyspace::{SQL_KEYSPACE, index_range};
-use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions, recorder::ChangeRecorder};
+use table::{
+    constraint::{ConstraintEnforcer, EventQueue},
+    write::{
+        BulkWriter, LoadWriter, Target,
+        load::{can_replace_storage, insert_all},
+        recorder::ChangeRecorder,
+    },
+};
 
 use crate::session::TransactionAccess;
 
@@ -48,15 +54,6 @@ impl Drop for StagedTable {
     }
 }
 
-/// Returns whether a table can be bulk-loaded. Its new rows must need no foreign key or deferrable constraint check,
-/// and none of its indexes may still be under construction. `is_replica` means that foreign keys are not checked.
-pub(crate) fn can_bulk_load(table: &Table, is_replica: bool) -> bool {
-    (is_replica || table.foreign_keys.is_empty())
-        && !table.has_deferrable_index()
-        && !table.has_exclusion()
-        && table.stored_indexes().all(|(_, public)| public)
-}
-
 /// Begins a bulk load into `table`, or returns `None` if that is not possible.
 ///
 /// A table that this transaction has created can always be bulk-loaded. Any other must be empty, and needs
@@ -65,12 +62,13 @@ pub(crate) async fn begin_load(
     access: &mut TransactionAccess<'_>,
     table: &Table,
     may_stage: bool,
-) -> SqlResult<Option<BulkWriter>> {
+) -> SqlResult<Option<LoadWriter>> {
     let (storage, gateway) = (table.storage_id, Arc::clone(access.gateway));
     let txn = access.txn().await?;
     let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), access.transaction.cumulative.spill.clone());
     let writer = |table: &Table| {
-        BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill).recording_in(&txn)
+        let writer = BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
+        LoadWriter::Files(Box::new(writer.recording_in(&txn)))
     };
     if let Some(pending) = access.open(false)?.pending.as_mut().filter(|pending| pending.unpublished.contains(&storage))
     {
@@ -78,33 +76,34 @@ pub(crate) async fn begin_load(
         gateway.note_garbage(garbage::Garbage::Storage(storage)).await?;
         return Ok(Some(writer(table)));
     }
-    let staged = if may_stage && can_bulk_load(table, access.settings.session_roles().replica) {
-        allocate_staging(access.gateway, table).await?
-    } else {
-        None
-    };
-    let open = access.open(false)?;
-    open.staged = staged;
-    Ok(open.staged.as_ref().map(|staged| writer(&staged.staging_copy)))
+    if !may_stage || !can_replace_storage(gateway.client(), table).await? {
+        return Ok(None);
+    }
+    let staged = allocate_staging(&gateway, table).await?;
+    Ok(Some(writer(&access.open(false)?.staged.insert(staged).staging_copy)))
 }
 
-/// Finishes a load, and makes its rows part of the open transaction.
-pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, mut writer: BulkWriter) -> SqlResult<()> {
-    writer.finish().await?;
-    match access.open(false)?.staged.take() {
-        Some(staged) => adopt_staged_table(access, staged).await,
-        None => Ok(()),
+/// Makes the rows that the statement `sql` has loaded part of the open transaction, and runs their `checks`.
+pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut EventQueue, sql: &str) -> SqlResult<()> {
+    if let Some(staged) = access.open(false)?.staged.take() {
+        adopt_staged_table(access, staged, sql).await?;
     }
+    if checks.is_empty() {
+        return Ok(());
+    }
+    let (state, (reader, _)) = (access.constraint_state(sql)?, access.reader().await?);
+    let settings = access.view().timed_settings();
+    access.guard().run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(checks, &settings)).await
 }
 
 /// Makes the bulk-loaded rows part of the open transaction.
-async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable) -> SqlResult<()> {
+async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable, sql: &str) -> SqlResult<()> {
     let (gateway, table) = (Arc::clone(access.gateway), Arc::clone(&staged.table));
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
-    if is_empty_and_unsplit(&gateway, &table).await? && try_lock_exclusive(access, &table).await? {
+    if can_replace_storage(gateway.client(), &table).await? && try_lock_exclusive(access, &table).await? {
         let catalog = access.catalog.of(access.backend.database.id);
         let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
-        if is_unchanged && is_empty_and_unsplit(&gateway, &table).await? {
+        if is_unchanged && can_replace_storage(gateway.client(), &table).await? {
             let mut pending = PendingDdl::new(&catalog);
             pending.replace_storage(table.storage_id, Arc::clone(&staged.staging_copy));
             pending.fill(staged.staging_copy.storage_id);
@@ -120,28 +119,9 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             return Ok(());
         }
     }
-    let txn = access.txn().await?;
-    let (from, to) = (Target::new(Arc::clone(&staged.staging_copy)), Target::new(table));
-    let settings = &access.view().timed_settings();
-    access
-        .guard()
-        .run(async {
-            let reader = gateway.client().begin().await?;
-            let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
-            while let Some(page) = scan.next_page().await? {
-                let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value));
-                let rows = rows.collect::<SqlResult<Vec<_>>>()?;
-                to.insert(
-                    &txn,
-                    &rows,
-                    &Default::default(),
-                    WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: gateway.plant() },
-                )
-                .await?;
-            }
-            Ok(())
-        })
-        .await
+    let (txn, state) = (access.txn().await?, access.constraint_state(sql)?);
+    let settings = access.view().timed_settings();
+    access.guard().run(insert_all(&txn, &staged.staging_copy, &table, &state, &settings)).await
 }
 
 async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -> SqlResult<bool> {
@@ -152,32 +132,16 @@ async fn try_lock_exclusive(access: &mut TransactionAccess<'_>, table: &Table) -
     }
 }
 
-/// Returns whether the table has no rows, no old row versions and no region boundaries from SPLIT AT. Moving such a
-/// table to a new key prefix loses nothing.
-async fn is_empty_and_unsplit(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
-    let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
-    for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {
-        if !gateway.client().is_blank(&range).await? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Allocates a new key prefix for a bulk load into `table`. Returns `None` unless the table is entirely empty,
-/// without even deleted rows.
-async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<Option<StagedTable>> {
-    if !is_empty_and_unsplit(gateway, table).await? {
-        return Ok(None);
-    }
+/// Allocates a new key prefix for a bulk load into `table`.
+async fn allocate_staging(gateway: &Arc<Gateway>, table: &Table) -> SqlResult<StagedTable> {
     let mut successor = foreign_key::next(table);
     successor.reset_storage(gateway.new_ids(1).await?);
     gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
     table::statistics::column::copy(gateway.client(), &[(table.storage_id, successor.storage_id)]).await?;
-    Ok(Some(StagedTable {
+    Ok(StagedTable {
         gateway: Arc::clone(gateway),
         table: Arc::clone(table),
         staging_copy: Arc::new(successor),
         is_taken: false,
-    }))
+    })
 }

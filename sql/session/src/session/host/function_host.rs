@@ -28,6 +28,8 @@ pub struct HostState {
     /// Whether a function has called back into the session, for example to run a statement. If so, the settings
     /// captured at the start of the outer statement may be out of date.
     has_requested: Cell<bool>,
+    /// The sequences that `nextval` in a writing query has looked up, checked and locked under `catalog`.
+    sequences: RefCell<Vec<Sequence>>,
 }
 
 impl SessionHost<'_> {
@@ -60,6 +62,7 @@ impl SessionHost<'_> {
     pub(crate) fn with_session_read<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
         self.call_state.catalog.take();
+        self.call_state.sequences.take();
         self.call_state.has_requested.set(true);
         result.map_err(|error| {
             self.session.borrow().count_error(&error);
@@ -161,6 +164,16 @@ impl pg::Host for SessionHost<'_> {
     }
 
     fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
+        let mut known = self.call_state.sequences.borrow_mut();
+        if let Some(at) = known.iter().position(|known| known.name == sequence && known.schema == schema) {
+            let mut session = self.session.borrow_mut();
+            if let Some(value) = session.backend.sequences.next_reserved(&known[at]) {
+                note_observation();
+                session.transaction.nextval_calls += 1;
+                return Ok(value);
+            }
+            known.swap_remove(at);
+        }
         let written =
             self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
         let sequence =
@@ -171,6 +184,7 @@ impl pg::Host for SessionHost<'_> {
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         let value = self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten();
+        known.extend((value.is_ok() && self.scope.query.is_some_and(|query| query.writes)).then_some(sequence));
         value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }
 

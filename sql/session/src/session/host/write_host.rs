@@ -21,8 +21,8 @@ use executor::{
 use gateway::thread;
 use pg::WriteKind;
 use table::{
-    constraint::{ConstraintState, foreign},
-    write::BulkWriter,
+    constraint::{ConstraintState, EventQueue, foreign},
+    write::LoadWriter,
 };
 
 use super::SessionHost;
@@ -121,17 +121,18 @@ impl WriteBackend for SessionHost<'_> {
         Ok(())
     }
 
-    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
+    fn is_nested(&self) -> bool {
+        self.session.borrow().transaction.active_queries.len() > 1
+    }
+
+    fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<LoadWriter>> {
         let mut session = self.session.borrow_mut();
-        // A nested statement cannot bulk-load, because the enclosing statements' snapshots would not see the rows.
-        if session.transaction.active_queries.len() > 1 {
-            return Ok(None);
-        }
         self.guard.block_on(Box::pin(begin_load(&mut session.transaction(), table, may_stage)))?
     }
 
-    fn end_load(&self, writer: BulkWriter) -> SqlResult<()> {
-        self.guard.block_on(Box::pin(end_load(&mut self.session.borrow_mut().transaction(), writer)))?
+    fn end_load(&self, checks: &mut EventQueue) -> SqlResult<()> {
+        let sql = self.scope.query.map_or("", |query| query.text());
+        self.guard.block_on(Box::pin(end_load(&mut self.session.borrow_mut().transaction(), checks, sql)))?
     }
 }
 

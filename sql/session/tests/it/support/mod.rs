@@ -29,7 +29,8 @@ pub fn flushing() -> kv::local::LocalKv {
     local_with(kv::ClientConfig { flush_keys: 1, ..kv::ClientConfig::default() })
 }
 
-fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
+/// Like `local`, with the given client settings.
+pub fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
     let borders: Vec<Bytes> = [100, 101, 102].map(|id| proto::keyspace::table_prefix(1, id)).into();
     kv::local::LocalKv::start_with(&borders, Some(Arc::new(RowScan::default())), config)
 }

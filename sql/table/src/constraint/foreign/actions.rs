@@ -19,12 +19,18 @@ use catalog::{
 use kv::RowLockMode;
 use pg::{Operation, WriteKind};
 
-use super::{convert_losslessly, encode_lookup_key, nondeterministic_collator, project_columns, removed_keys};
+use super::{
+    children::{ChildScan, ROWS_AT_ONCE},
+    convert_losslessly, encode_lookup_key, nondeterministic_collator, project_columns, removed_keys,
+};
 use crate::{
     constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
-    write::{ConflictCheck, WriteOptions, target::Change},
+    write::{ConflictCheck, RowBatch, RunWriter, WriteOptions, target::Change},
 };
+
+/// The bytes of the decoded children that a large cascade deletes together.
+const DELETE_BATCH_BYTES: usize = 8 << 20;
 
 /// The SQL statement that applies a referential action to the children of one key. It bypasses privileges and row
 /// security, and must run at a fresh snapshot.
@@ -238,11 +244,23 @@ impl ConstraintEnforcer<'_> {
         }
         let options = WriteOptions { conflict_check, settings, plant: self.state.plant };
         let new_keys = self.new_keys(action, events)?;
-        while let Some(mut changes) = children.next_locked(&self.state.locking, action.lock_mode()).await? {
+        let mut row_count = if txn.has_spilled() { events.len() } else { 0 };
+        loop {
+            let is_large = txn.has_spilled() && txn.client().min_run_keys().is_some_and(|least| row_count >= least);
+            if is_large
+                && action.deletes()
+                && std::ptr::eq(self.reader.main(), self.reader.txn(child.storage_id))
+                && let Some(writer) = RunWriter::new(&txn, Arc::clone(&target), &self.state.locking, &self.state.spill)
+            {
+                return Box::pin(self.delete_with_runs(queue, children, writer, options)).await;
+            }
+            let Some(mut changes) = children.next_locked(&self.state.locking, action.lock_mode()).await? else {
+                return Ok(());
+            };
+            row_count += changes.len();
             if action.deletes() {
                 target.delete(&txn, &changes, options).await?;
-                self.reader.wrote(Counter::Deleted, child, changes.len());
-                changes.iter().try_for_each(|change| self.queue_row(queue, child, RowChange::Delete(&change.row)))?;
+                self.queue_deletes(queue, child, &changes)?;
                 continue;
             }
             changes.iter_mut().try_for_each(|change| self.assign_key_columns(action, change, &new_keys, settings))?;
@@ -251,7 +269,57 @@ impl ConstraintEnforcer<'_> {
             }
             self.reader.wrote(Counter::Updated, child, changes.len());
         }
-        Ok(())
+    }
+
+    fn queue_deletes(&self, queue: &mut EventQueue, child: &Table, changes: &[Change]) -> SqlResult<()> {
+        self.reader.wrote(Counter::Deleted, child, changes.len());
+        changes.iter().try_for_each(|change| self.queue_row(queue, child, RowChange::Delete(&change.row)))
+    }
+
+    /// Deletes the remaining `children` in large batches, whose run locks serve as their row locks.
+    async fn delete_with_runs(
+        &self,
+        queue: &mut EventQueue,
+        mut children: ChildScan<'_>,
+        mut writer: RunWriter,
+        options: WriteOptions<'_>,
+    ) -> SqlResult<()> {
+        let (target, txn, locking) =
+            (Arc::clone(&children.target), children.view.reading_newest(), &self.state.locking);
+        loop {
+            let (mut changes, mut bytes, mut batch) = (Vec::new(), 0, RowBatch::default());
+            while bytes < DELETE_BATCH_BYTES
+                && let Some(more) = children.next().await?
+            {
+                bytes += more
+                    .iter()
+                    .flat_map(|change| &change.row)
+                    .map(|datum| size_of::<Datum>() + datum.heap_bytes())
+                    .sum::<usize>();
+                changes.extend(more);
+            }
+            if changes.is_empty() {
+                return writer.finish().await;
+            }
+            changes.iter().enumerate().for_each(|(at, change)| _ = batch.push(at, &change.old_key, None));
+            let seen_ts = if locking.isolation.keeps_snapshot() { txn.first_snapshot() } else { txn.read_ts().await? };
+            let skipped_positions = batch.send(&txn, seen_ts).await?.skipped_positions(&txn).await?;
+            let skipped_keys =
+                Vec::from_iter(skipped_positions.into_iter().map(|at| std::mem::take(&mut changes[at].old_key)));
+            changes.retain(|change| !change.old_key.is_empty());
+            for change in &changes {
+                writer.delete_entries(&change.old_key, &change.row, options.settings)?;
+                if writer.is_full() {
+                    writer.make_room().await?;
+                }
+            }
+            self.queue_deletes(queue, &target.table, &changes)?;
+            for keys in skipped_keys.chunks(ROWS_AT_ONCE) {
+                let changes = children.lock(keys.to_vec(), locking, RowLockMode::KeyWrite).await?;
+                target.delete(&txn, &changes, options).await?;
+                self.queue_deletes(queue, &target.table, &changes)?;
+            }
+        }
     }
 
     /// For ON UPDATE CASCADE, maps each old key (encoded by [`encode_lookup_key`]) to the referenced row's new values.

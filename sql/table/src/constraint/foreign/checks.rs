@@ -68,9 +68,6 @@ impl ConstraintEnforcer<'_> {
         let (txn, codec) = (self.reader.txn(child.storage_id), TableCodec::new(child));
         let (encodings, mut vanished) = (encodings_of(child, &key.columns), Vec::new());
         for &(row_key, values) in rows {
-            if row_key.is_empty() {
-                return Ok(Some(values.clone()));
-            }
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
             match stored.map(|value| codec.decode(row_key, &value)).transpose()? {
                 Some(row)

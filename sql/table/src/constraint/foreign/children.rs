@@ -27,7 +27,7 @@ use crate::{
 /// Maximum number of key spans in one request.
 const SPANS_AT_ONCE: usize = 1024;
 /// Maximum number of referencing rows that are fetched or locked in one batch.
-const ROWS_AT_ONCE: usize = 1024;
+pub(super) const ROWS_AT_ONCE: usize = 1024;
 /// The number of referencing rows in a scan's first batch. It is small, because a check often needs to find only one.
 const FIRST_ROWS: usize = 64;
 
@@ -139,7 +139,8 @@ impl ChildScan<'_> {
         self.lock(keys, locking, mode).await.map(Some)
     }
 
-    async fn lock(&self, keys: Vec<Bytes>, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Vec<Change>> {
+    /// Locks rows, and returns the latest versions of those that are still children.
+    pub async fn lock(&self, keys: Vec<Bytes>, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Vec<Change>> {
         let (rows, lock) = (locking.lock(&self.view, &keys, mode, false).await?, locking.request(mode, OnLocked::Wait));
         let mut children = Vec::with_capacity(keys.len());
         for (key, row) in keys.into_iter().zip(rows) {

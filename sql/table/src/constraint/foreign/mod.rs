@@ -15,12 +15,15 @@
 //! table is read, as in PostgreSQL.
 
 mod actions;
+mod anti_join;
 mod checks;
 mod children;
+mod join;
 mod order;
 mod parents;
 
 pub use actions::Statement;
+pub use anti_join::AntiJoin;
 use bytes::{Bytes, BytesMut};
 use catalog::{
     ForeignKeyDescriptor, Table,
@@ -29,6 +32,7 @@ use catalog::{
     types::{ColumnType, Datum, FormatSettings, PgType, text},
 };
 pub use checks::{orphan, referenced};
+pub(super) use join::ParentJoin;
 pub use parents::{ParentLookup, orphans};
 
 use super::{ConstraintEnforcer, Event, EventKind, RowChange};

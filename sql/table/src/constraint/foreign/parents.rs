@@ -288,9 +288,8 @@ impl ConstraintEnforcer<'_> {
             return Some(value.is_none());
         }
         let version = txn.locked_version(key, RowLockMode::KeyShare)?;
-        // A transaction that has spilled may have deleted the row under an exclusive lock.
-        let exists =
-            txn.locked_key_has_row(key)? && !(txn.has_spilled() && txn.holds_row(key, RowLockMode::NoKeyUpdate));
+        // A transaction that has spilled may have deleted the row, even without an exclusive lock.
+        let exists = txn.locked_key_has_row(key)? && !txn.may_have_spilled(std::slice::from_ref(key));
         let is_visible =
             !self.uses_txn_snapshot() || (version <= txn.first_snapshot() && std::ptr::eq(txn, self.reader.main()));
         (exists && is_visible).then_some(false)

@@ -24,6 +24,8 @@
 //!
 //! However the transaction ends, its outcome is fixed at the primary before the other locks are resolved.
 
+pub(in crate::client) mod sorted;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -36,7 +38,7 @@ use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt, TryStreamExt,
     channel::oneshot,
-    future::{BoxFuture, Either, select},
+    future::{BoxFuture, Either, Shared, select},
     stream,
 };
 use parking_lot::Mutex;
@@ -80,11 +82,14 @@ pub(crate) struct SpillState {
     /// The batch of writes that is being sent to the stores.
     batch_in_flight: Option<Arc<SpillBatch>>,
     /// Receives the result of the background task that sends `batch_in_flight`. Dropping the receiver stops the task.
-    flush: Option<oneshot::Receiver<Result<(), Error>>>,
+    flush: Option<Shared<oneshot::Receiver<Result<(), Error>>>>,
 }
 
 /// One batch ("part") of spilled writes. It is resent unchanged until all its locks are written.
+#[derive(Default)]
 struct SpillBatch {
+    /// Writes that were never buffered. A batch with these has nothing else.
+    sorted: Option<Arc<sorted::SortedPart>>,
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
@@ -182,7 +187,7 @@ impl Txn {
     }
 
     /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
-    pub(in crate::client) fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
+    pub fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
         let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spill_state, keys.first(), keys.last())
         else {
             return false;
@@ -259,7 +264,7 @@ impl Txn {
     }
 
     /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
-    pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.inner.state.lock().forbid_speculation()?;
             let _one = self.inner.spill_mutex.lock().await;
@@ -271,10 +276,13 @@ impl Txn {
     /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
     async fn spill_in_background(&self) -> Result<(), Error> {
         let _one = self.inner.spill_mutex.lock().await;
-        let Some((part, hold)) = self.advance_batch().await? else { return Ok(()) };
+        self.advance_batch().await?.map_or(Ok(()), |batch| self.send_in_background(batch))
+    }
+
+    fn send_in_background(&self, (part, hold): InFlightSpill) -> Result<(), Error> {
         let (mut sender, result) = oneshot::channel();
         if let Some(spilled) = &mut self.state()?.spill_state {
-            spilled.flush = Some(result);
+            spilled.flush = Some(result.shared());
         }
         let task = async move {
             let result = match select(sender.cancellation(), hold.prewrite_batch(&part).boxed()).await {
@@ -320,7 +328,7 @@ impl Txn {
             Some(spilled) => spilled,
             none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
-        spilled.locks_guard.widen_key_bounds(&mutations);
+        spilled.locks_guard.add_keys(mutations.iter().map(|mutation| &mutation.key[..]));
         let (trusting, mut locked, mut guarded) =
             (self.inner.client.has_planted_bug(Planted::TrustRowLocks), Vec::new(), Vec::new());
         for Mutation { key, seen_ts, .. } in &mut mutations {
@@ -336,20 +344,16 @@ impl Txn {
             let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
             mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
         }
-        spilled.last_batch_number += 1;
-        spilled.generation = buffer.next_generation();
-        spilled.locks_guard.spilled_key_count.fetch_add(mutations.len(), Ordering::Relaxed);
-        let marks = buffer.live_generations();
-        let part = Arc::new(SpillBatch {
-            number: spilled.last_batch_number,
+        let (generation, live_generations) = (buffer.next_generation(), buffer.live_generations());
+        let batch = SpillBatch {
             buffer,
             mutations,
             locked_keys: locked,
             locks_to_verify: guarded,
-            live_generations: marks,
-        });
-        spilled.batch_in_flight = Some(part.clone());
-        Ok(Some((part, spilled.locks_guard.clone())))
+            live_generations,
+            ..SpillBatch::default()
+        };
+        Ok(Some(spilled.begin_batch(generation, batch)))
     }
 
     /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
@@ -357,7 +361,7 @@ impl Txn {
     async fn finish_batch(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spill_state {
             Some(SpillState { locks_guard: hold, batch_in_flight: Some(part), flush, .. }) => {
-                (part.clone(), hold.clone(), flush.take())
+                (part.clone(), hold.clone(), flush.clone())
             }
             _ => return Ok(()),
         };
@@ -369,7 +373,7 @@ impl Txn {
         let released = {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spill_state {
-                spilled.batch_in_flight = None;
+                (spilled.batch_in_flight, spilled.flush) = (None, None);
             }
             state.locks.take_keys(&part.locked_keys)
         };
@@ -433,6 +437,13 @@ impl Txn {
 }
 
 impl SpillState {
+    /// Numbers `batch`, whose writes have at most this `generation`, and makes it the batch in flight.
+    fn begin_batch(&mut self, generation: u64, batch: SpillBatch) -> InFlightSpill {
+        (self.last_batch_number, self.generation) = (self.last_batch_number + 1, generation);
+        let batch = Arc::new(SpillBatch { number: self.last_batch_number, ..batch });
+        (self.batch_in_flight.insert(batch).clone(), self.locks_guard.clone())
+    }
+
     fn begin(txn: &Txn, primary: &Bytes) -> Self {
         let (client, start_ts) = (txn.inner.client.clone(), txn.inner.start_ts);
         let hold = Arc::new(SpilledLocksGuard {
@@ -468,17 +479,34 @@ impl SpillState {
 }
 
 impl SpilledLocksGuard {
-    /// Widens the per-index key ranges in `extents`, so that they include the keys of the sorted `mutations`.
-    fn widen_key_bounds(&self, mutations: &[Mutation]) {
-        fn index_of(key: &[u8]) -> &[u8] {
-            &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
+    /// Counts the sorted `keys`, and widens the per-index key ranges in `extents` so that they include them.
+    fn add_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        fn index_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
+            key.first_chunk()
         }
-        let mut extents = self.extents.lock();
-        for run in mutations.chunk_by(|a, b| index_of(&a.key) == index_of(&b.key)) {
-            let (low, high) = (&run[0].key, &run[run.len() - 1].key);
-            let (first, last) =
-                extents.entry(low.slice_ref(index_of(low))).or_insert_with(|| (low.clone(), high.clone()));
-            (*first, *last) = (low.min(first).clone(), high.max(last).clone());
+        let (mut extents, mut keys, mut count) = (self.extents.lock(), keys.peekable(), 0);
+        while let Some(&low) = keys.peek() {
+            let same_index = std::iter::from_fn(|| keys.next_if(|key| index_of(key) == index_of(low)));
+            let high = same_index.inspect(|_| count += 1).last().unwrap_or(low);
+            let [index, low, high] =
+                [index_of(low).map_or(&[][..], |index| index), low, high].map(Bytes::copy_from_slice);
+            let (first, last) = extents.entry(index).or_insert_with(|| (low.clone(), high.clone()));
+            (*first, *last) = (low.min(first.clone()), high.max(last.clone()));
+        }
+        self.spilled_key_count.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Returns a prewrite of `part` without its writes.
+    fn prewrite_request(&self, part: &SpillBatch) -> PrewriteRequest {
+        PrewriteRequest {
+            primary: self.primary.clone(),
+            start_ts: self.start_ts.0,
+            ttl_ms: self.client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
+            spill: part.number,
+            marks: part.live_generations.clone(),
+            accepts_partial: true,
+            allows_runs: self.client.min_run_keys().is_some(),
+            ..PrewriteRequest::default()
         }
     }
 
@@ -494,6 +522,9 @@ impl SpilledLocksGuard {
 
     /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
     async fn prewrite_batch(&self, part: &SpillBatch) -> Result<(), Error> {
+        if let Some(sorted) = &part.sorted {
+            return self.prewrite_sorted(part, sorted).await;
+        }
         if part.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
             let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
@@ -517,16 +548,7 @@ impl SpilledLocksGuard {
         while let Some(first) = mutations.first() {
             let route = client.locate(&first.key, deadline).await?;
             let inside = mutations.partition_point(|mutation| route.region.range.contains(&mutation.key)).max(1);
-            let request = PrewriteRequest {
-                mutations: mutations[..inside].to_vec(),
-                primary: self.primary.clone(),
-                start_ts: self.start_ts.0,
-                ttl_ms: client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
-                spill: part.number,
-                marks: part.live_generations.clone(),
-                accepts_partial: true,
-                ..PrewriteRequest::default()
-            };
+            let request = PrewriteRequest { mutations: mutations[..inside].to_vec(), ..self.prewrite_request(part) };
             let attempt = client
                 .send_once(&route, Body::Prewrite(request), write_timeout(inside, backoff.attempt_timeout()), deadline)
                 .await;
@@ -581,10 +603,11 @@ impl SpilledLocksGuard {
     /// until the whole range is processed. `answer` extracts a reply's error and the key to resume at.
     async fn send_for_each_range(
         &self,
-        request: impl Fn(proto::wire::KeyRange) -> Body,
-        answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error>,
+        request: impl Fn(proto::wire::KeyRange) -> Body + Sync,
+        answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error> + Sync,
     ) -> Result<(), Error> {
-        for mut rest in self.ranges() {
+        let (request, answer) = (&request, &answer);
+        let send = |mut rest: KeyRange| async move {
             loop {
                 let deadline = self.client.deadline();
                 let body = |part: KeyRange| request((&part).into());
@@ -595,12 +618,13 @@ impl SpilledLocksGuard {
                 }
                 let next = if resume.is_empty() { part.end } else { resume };
                 if next.is_empty() || next >= rest.end {
-                    break;
+                    return Ok(());
                 }
                 rest.start = next;
             }
-        }
-        Ok(())
+        };
+        let ranges = Vec::from_iter(self.ranges().into_iter().map(|range| send(range).boxed()));
+        stream::iter(ranges).buffer_unordered(MAX_PARALLEL_FULL).try_collect().await
     }
 
     fn resolve_later(self: Arc<Self>, commit_ts: Timestamp) {

@@ -1,0 +1,140 @@
+//! Sends sorted writes ([`crate::txn::sorted_writes`]) as a part of a large transaction, without buffering them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use proto::{
+    Timestamp,
+    version::Feature,
+    wire::{PrewriteRequest, SortedWrites, kv_request::Body, kv_response},
+};
+
+use super::{MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, SpillBatch, SpilledLocksGuard};
+use crate::{
+    Client, Error, SortedRun, SortedRunBuilder, Txn,
+    client::{
+        backoff::{Backoff, MANY_KEYS, write_timeout},
+        locks::resolver::{SWEEP, TxnOutcome},
+        read::{unexpected_key_error, wrong_answer},
+        route::AttemptOutcome,
+    },
+    error::KeyErrorClass,
+};
+
+/// Sorted writes on their way to the stores; see [`Txn::send_sorted`].
+pub struct SortedPart {
+    rows: SortedRun,
+    seen_ts: Timestamp,
+    generation: u64,
+    /// The writes that no store has taken: all of them until the part is written.
+    skipped_rows: Mutex<SortedRun>,
+}
+
+impl Client {
+    /// Returns the number of keys from which a write uses run locks, or `None` while the cluster version has none.
+    pub fn min_run_keys(&self) -> Option<usize> {
+        self.inner.pd.known_cluster_version().allows(Feature::RunLocks).then_some(self.inner.config.run_keys)
+    }
+}
+
+impl Txn {
+    /// Spills the buffered writes, and starts to write `rows` in the background, without row locks. Their values are
+    /// encoded [`crate::SortedWrite`]s. [`Client::min_run_keys`] must allow it. An error ends the transaction.
+    ///
+    /// A key is skipped if any transaction has locked or written it, this one included, or if it has a version above
+    /// `seen_ts`. All are skipped if the transaction has written nothing before, because it needs a primary lock. The
+    /// transaction must neither read nor write the keys before [`Txn::finish_sorted`].
+    pub async fn send_sorted(&self, rows: SortedRun, seen_ts: Timestamp) -> Result<Arc<SortedPart>, Error> {
+        self.spill().await?;
+        let (_one, mut generation) = (self.inner.spill_mutex.lock().await, 0);
+        self.write_to_buffer(|buffer| {
+            generation = buffer.next_generation();
+            Ok(())
+        })?;
+        let skipped_rows = Mutex::new(rows.clone());
+        let part = Arc::new(SortedPart { rows, seen_ts, generation, skipped_rows });
+        let batch = self.state()?.spill_state.as_mut().map(|spilled| {
+            spilled.locks_guard.add_keys(part.rows.rows().map(|(key, _)| key));
+            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
+            spilled.begin_batch(generation, SpillBatch { sorted: Some(part.clone()), ..SpillBatch::default() })
+        });
+        batch.map_or(Ok(()), |batch| self.send_in_background(batch)).map(|()| part)
+    }
+
+    /// Waits until `part` is written, and returns its skipped writes. An error ends the transaction.
+    pub async fn finish_sorted(&self, part: &SortedPart) -> Result<SortedRun, Error> {
+        let _one = self.inner.spill_mutex.lock().await;
+        self.finish_batch().await.map(|()| part.skipped_rows.lock().clone())
+    }
+}
+
+impl SpilledLocksGuard {
+    pub(super) async fn prewrite_sorted(&self, batch: &SpillBatch, part: &SortedPart) -> Result<(), Error> {
+        let skipped = Mutex::default();
+        let (mut requests, mut rest) = (Vec::new(), part.rows.clone());
+        while rest.first_key().is_some() {
+            let rows;
+            (rows, rest) = rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES);
+            requests.push(self.prewrite_rows(batch, part, rows, &skipped).boxed());
+        }
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
+        *part.skipped_rows.lock() = skipped.into_inner().sort()?;
+        Ok(())
+    }
+
+    /// Prewrites `rows` with one request for each region, and adds the skipped ones to `skipped`.
+    async fn prewrite_rows(
+        &self,
+        batch: &SpillBatch,
+        part: &SortedPart,
+        mut rows: SortedRun,
+        skipped: &Mutex<SortedRunBuilder>,
+    ) -> Result<(), Error> {
+        let client = &self.client;
+        let (mut backoff, mut deadline, mut has_lost_reply) = (Backoff::ROUTING, client.deadline(), false);
+        let mut writes = SortedWrites { seen_ts: part.seen_ts.0, generation: part.generation, ..Default::default() };
+        while let Some(first) = rows.first_key() {
+            let route = client.locate(first, deadline).await?;
+            let (inside, rest) =
+                rows.split(|key, _| route.region.range.end.is_empty() || *key < route.region.range.end);
+            let count = inside.rows().count();
+            writes.rows = inside.bytes().clone();
+            let request = PrewriteRequest { sorted: Some(Box::new(writes.clone())), ..self.prewrite_request(batch) };
+            let timeout = write_timeout(count, backoff.attempt_timeout());
+
+            let attempt = client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
+            has_lost_reply |= matches!(attempt, AttemptOutcome::Lost(_));
+            if count >= MANY_KEYS {
+                deadline = client.renew_deadline(deadline, &attempt, &backoff);
+            }
+            let Some(reply) = client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+            let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
+                return Err(wrong_answer("prewrite"));
+            };
+            match response.errors.into_iter().next().map(KeyErrorClass::from) {
+                // A skipped key has no lock that would stop a late request from writing it behind the caller's back.
+                None if has_lost_reply && !response.skipped.is_empty() => {
+                    return Err(Error::Conflict { key: Bytes::copy_from_slice(first) });
+                }
+                None => {
+                    let skipped_rows =
+                        (0..).zip(inside.rows()).filter(|(at, _)| response.skipped.binary_search(at).is_ok());
+                    skipped_rows
+                        .take(response.skipped.len())
+                        .for_each(|(_, (key, write))| skipped.lock().push(key, write));
+                    rows = rest;
+                }
+                Some(KeyErrorClass::Locked(lock)) => match client.lock_owner_status(&lock, None, deadline).await? {
+                    TxnOutcome::Committed(commit_ts) => client.resolve(&lock, commit_ts, SWEEP, deadline).await?,
+                    TxnOutcome::RolledBack => client.resolve(&lock, Timestamp::ZERO, SWEEP, deadline).await?,
+                    _ => writes.running_txns.push(lock.start_ts),
+                },
+                Some(refusal) => return Err(unexpected_key_error(refusal)),
+            }
+            (backoff, deadline) = (Backoff::ROUTING, client.deadline());
+        }
+        Ok(())
+    }
+}

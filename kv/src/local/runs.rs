@@ -1,0 +1,145 @@
+//! Tests of the invariants of run locks on one store. Each scenario returns whether its invariant holds, and runs
+//! without and with the bug that breaks it. The simulator's `runs.rs` covers splits, followers and hibernation.
+
+use proto::wire::{
+    CommitRequest, Mutation, MutationKind, PrewriteRequest, SortedWrites, ValidateRequest, key_error, kv_request::Body,
+    kv_response,
+};
+
+use super::*;
+use crate::{CommitOptions, FeedOptions, SortedRunBuilder, SortedWrite, planted::PlantedSlot};
+
+const PRIMARY: Bytes = Bytes::from_static(b"a");
+/// The keys of the run. They lie in another region than the primary.
+const KEYS: [&str; 3] = ["k", "l", "m"];
+const TTL: Duration = Duration::from_secs(60);
+
+/// Starts a store on which `KEYS` have the value "old".
+async fn start_store(plant: PlantedSlot) -> LocalKv {
+    let config = ClientConfig { plant, lock_ttl: TTL, ..ClientConfig::default() };
+    let local = LocalKv::start_with(&["h".into()], None, config);
+    let grant = SafePointGrant { refuse_below: 0, collect_below: 0, lease_ms: 3_600_000 };
+    local.service.safe_point_granted(local.clock.now(), &grant);
+    let txn = local.client.begin().await.unwrap();
+    KEYS.into_iter().for_each(|key| txn.put(key, "old").unwrap());
+    txn.commit(CommitOptions::default()).await.unwrap();
+    local
+}
+
+async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
+    let (_, reply) = local.client.call(key, local.client.deadline(), || body.clone()).await.unwrap();
+    reply.response.body.unwrap()
+}
+
+fn prewrite_request(start_ts: Timestamp) -> PrewriteRequest {
+    let (start_ts, ttl_ms) = (start_ts.0, TTL.as_millis() as u64);
+    PrewriteRequest { start_ts, ttl_ms, primary: PRIMARY, allows_runs: true, ..Default::default() }
+}
+
+fn has_runs(local: &LocalKv) -> bool {
+    !local.store.engine.snapshot().runs().is_empty()
+}
+
+/// Sets `KEYS` to "new" like a client that dies after the commit of its primary, and so leaves its run behind.
+async fn commit_only_primary(local: &LocalKv) {
+    let start_ts = local.pd.now();
+    let put = |key| Mutation { kind: MutationKind::Put as i32, key, value: "new".into(), ..Default::default() };
+    for mutations in [vec![put(PRIMARY)], KEYS.map(Bytes::from).map(put).to_vec()] {
+        let first = mutations[0].key.clone();
+        call(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
+    }
+    let (start_ts, commit_ts) = (start_ts.0, local.pd.now().0);
+    let commit = CommitRequest { start_ts, commit_ts, keys: vec![PRIMARY], ..Default::default() };
+    call(local, &PRIMARY, Body::Commit(commit)).await;
+    assert!(has_runs(local));
+}
+
+async fn read(local: &LocalKv) -> Bytes {
+    local.client.begin().await.unwrap().get(b"l").await.unwrap().unwrap()
+}
+
+async fn a_cached_row_yields_to_a_run(local: LocalKv) -> bool {
+    assert_eq!(read(&local).await, "old");
+    commit_only_primary(&local).await;
+    read(&local).await == "new"
+}
+
+/// The first step finds its run by a scan, and the second by the index of locks.
+async fn the_feed_has_the_changes_of_a_run(local: LocalKv) -> bool {
+    for _ in 0..2 {
+        let since = local.pd.now();
+        commit_only_primary(&local).await;
+        let (ranges, until) = (vec![KeyRange::new("h", "z")], local.pd.now());
+        let (mut scan, mut count) = (local.client.changes(FeedOptions { ranges, since, until, old_values: false }), 0);
+        while let Some(page) = scan.next_page().await.unwrap() {
+            count += page.len();
+        }
+        if count != KEYS.len() {
+            return false;
+        }
+    }
+    true
+}
+
+async fn no_run_stays_below_the_safe_point(local: LocalKv) -> bool {
+    commit_only_primary(&local).await;
+    local.client.finish_older(local.pd.now()).await;
+    !has_runs(&local) && read(&local).await == "new"
+}
+
+async fn validation_stops_inside_a_run(local: LocalKv) -> bool {
+    let (start_ts, spans) = (local.pd.now().0, vec![(&KeyRange::new("l", "m")).into()]);
+    commit_only_primary(&local).await;
+    let request = ValidateRequest { spans, start_ts, at_ts: local.pd.now().0, ..Default::default() };
+    let kv_response::Body::Validate(response) = call(&local, b"l", Body::Validate(request)).await else {
+        panic!("not the answer to a validation");
+    };
+    matches!(response.error.and_then(|error| error.kind), Some(key_error::Kind::Locked(_)))
+}
+
+/// A request is repeated at once, after a newer write of its keys, and after the commit.
+async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
+    let (txn, mut rows) = (local.client.begin().await.unwrap(), SortedRunBuilder::default());
+    let write = SortedWrite { kind: MutationKind::Put, tag: 0, value: b"late" };
+    KEYS.into_iter().for_each(|key| rows.push(key.as_bytes(), write.encode(&mut Vec::new())));
+    let rows = rows.sort().unwrap();
+    let writes = SortedWrites { rows: rows.bytes().clone(), seen_ts: txn.start_ts().0, ..Default::default() };
+    let request = PrewriteRequest { spill: 2, sorted: Some(Box::new(writes)), ..prewrite_request(txn.start_ts()) };
+    let repeat = || call(&local, b"k", Body::Prewrite(request.clone()));
+    txn.put(PRIMARY, "new").unwrap();
+    let part = txn.send_sorted(rows, txn.start_ts()).await.unwrap();
+    assert_eq!(txn.finish_sorted(&part).await.unwrap().first_key(), None);
+    assert!(matches!(repeat().await, kv_response::Body::Prewrite(response) if response.skipped.is_empty()));
+    KEYS.into_iter().for_each(|key| txn.put(key, "new").unwrap());
+    txn.spill().await.unwrap();
+    repeat().await;
+    if txn.get(b"l").await.unwrap().unwrap() != "new" {
+        return false;
+    }
+    txn.commit(CommitOptions::default()).await.unwrap();
+    assert_eq!(read(&local).await, "new");
+    repeat().await;
+    !has_runs(&local) && read(&local).await == "new"
+}
+
+macro_rules! invariants {
+    ($($name:ident: $scenario:ident, $bug:ident;)*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            assert!($scenario(start_store(PlantedSlot::default()).await).await, "the invariant is broken");
+            #[cfg(feature = "planted-bugs")]
+            {
+                let plant = PlantedSlot::of(crate::planted::Planted::$bug);
+                assert!(!$scenario(start_store(plant).await).await, "the planted bug is not found");
+            }
+        }
+    )*};
+}
+
+invariants! {
+    caches: a_cached_row_yields_to_a_run, CachesSkipRuns;
+    change_feed: the_feed_has_the_changes_of_a_run, FeedSkipsRuns;
+    garbage_collection: no_run_stays_below_the_safe_point, GcSkipsRuns;
+    validation: validation_stops_inside_a_run, ValidationSkipsRuns;
+    idempotence: a_late_run_changes_nothing, LateRunReplacesWrite;
+}

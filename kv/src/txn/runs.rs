@@ -1,0 +1,201 @@
+//! Run locks: one record ([`raftstore::engine::run`]) locks many keys of one transaction. Pure logic, without I/O.
+//!
+//! ```text
+//!   prewrite   new locks ──► put(run)                  the primary stays a single lock, and decides as always
+//!   commit     all keys of a run ──► unpack(run)       each replica writes the versions; the values do not travel again
+//!   otherwise  a key's lock changes ──► dissolve(run)  the run's other keys get single locks in the same batch
+//! ```
+//!
+//! A key has at most one lock, single or in a run. Dissolving changes no lock's meaning, and is done at apply time. So
+//! commands on different keys of one run need no common latch.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proto::{
+    Batch, Cf, KeyRange, Timestamp, keyspace,
+    wire::{Mutation, PrewriteRequest, RowEnd, op::Kind},
+};
+use raftstore::engine::run::{self, Run};
+
+use crate::{
+    codec,
+    mvcc::{MvccError, Reader, WriteKind, lock, version},
+};
+
+/// Maximum number of runs that span one key. A look-up of the key reads them all.
+const MAX_DEPTH: usize = 16;
+/// A lock with a longer value and history, in bytes, stays single. Its commit copies the value anyway.
+pub(super) const MAX_PAYLOAD_BYTES: usize = 2 << 10;
+/// A spill ends its batch once it dissolves this many runs, each of which may become thousands of records.
+pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_DEPTH;
+/// Fewer locks than this make no run.
+const MIN_ENTRIES: usize = 2;
+
+/// The fields of a key's first lock that differ from key to key.
+pub(super) struct NewLock<'a> {
+    pub(super) kind: WriteKind,
+    pub(super) generation: u64,
+    pub(super) row_end: Option<&'a RowEnd>,
+    pub(super) history: &'a [u8],
+    pub(super) value: &'a [u8],
+}
+
+impl<'a> From<&'a Mutation> for NewLock<'a> {
+    fn from(mutation: &'a Mutation) -> Self {
+        let Mutation { generation, row_end, history, value, .. } = mutation;
+        NewLock { kind: mutation.kind().into(), generation: *generation, row_end: row_end.as_deref(), history, value }
+    }
+}
+
+/// Collects the locks that a two-phase prewrite puts on keys without a lock, and packs them into runs.
+pub(super) struct RunPacker<'a> {
+    request: &'a PrewriteRequest,
+    /// The part of each lock that follows [`lock::run_header`], one after the other.
+    tails: Vec<u8>,
+    /// The ascending keys, each with its part of `tails`.
+    entries: Vec<(&'a [u8], std::ops::Range<usize>)>,
+}
+
+impl<'a> RunPacker<'a> {
+    pub(super) fn new(request: &'a PrewriteRequest) -> Self {
+        RunPacker { request, tails: Vec::new(), entries: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, key: &'a [u8], lock: NewLock<'_>) {
+        let (start, start_ts) = (self.tails.len(), Timestamp(self.request.start_ts));
+        self.tails.extend_from_slice(&lock.generation.to_be_bytes());
+        let value = if lock.kind == WriteKind::Put { lock.value } else { &[] };
+        version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.tails);
+        self.entries.push((key, start..self.tails.len()));
+    }
+
+    /// Adds the locks to `batch`: in runs where that is allowed and pays, and otherwise singly.
+    pub(super) fn finish(self, reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccError> {
+        if self.entries.is_empty() {
+            return Ok(());
+        }
+        let (request, header) = (self.request, lock::run_header(self.request));
+        let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
+        let (entries, mut singles): (Vec<_>, Vec<_>) = (self.entries.into_iter())
+            .map(|(key, tail)| [key, &self.tails[tail]])
+            .partition(|[key, tail]| tail.len() <= MAX_PAYLOAD_BYTES && *key != request.primary);
+        // A run stays within one index, so that it does not span the keys of others.
+        for mut rest in entries.chunk_by(|a, b| a[0].get(..keyspace::PREFIX_LEN) == b[0].get(..keyspace::PREFIX_LEN)) {
+            while let Some(run) = run::pack(id, &header, rest) {
+                let members = rest.split_off(..run.entry_count()).unwrap_or_default();
+                match members.len() >= MIN_ENTRIES && reader.runs().depth(members[0][0], &run.key) < MAX_DEPTH {
+                    true => batch.put(Cf::Lock, run.key, run.record),
+                    false => singles.extend(members),
+                }
+            }
+            singles.extend(rest);
+        }
+        for [key, tail] in singles {
+            batch.put(
+                Cf::Lock,
+                Bytes::copy_from_slice(key),
+                lock::expect_lock(key, &[&header, tail].concat())?.encode(),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Returns the start timestamp of the transaction that owns the run under `run_key`.
+pub(crate) fn owner(run_key: &[u8]) -> Timestamp {
+    Timestamp(run_key.last_chunk().map_or(0, |id| (u128::from_be_bytes(*id) >> 64) as u64))
+}
+
+/// Returns a transaction's runs that overlap `range`, by their first keys. Each is read when the iterator reaches it.
+pub(crate) fn runs_of<'a>(
+    reader: &'a Reader<'_>,
+    start_ts: Timestamp,
+    range: &KeyRange,
+) -> impl Iterator<Item = Result<Run, MvccError>> {
+    let mut own_runs =
+        Vec::from_iter(reader.runs().overlapping(&range.start, &range.end).filter(|run| owner(run.key) == start_ts));
+    own_runs.sort_unstable();
+    own_runs.into_iter().filter_map(|run| reader.run(run.key).transpose())
+}
+
+/// Ends those runs of a transaction whose keys are all among the sorted `keys`: commits them at `commit_ts`, or rolls
+/// them back if that is zero. Returns the other keys.
+pub(super) fn end_whole_runs<'k>(
+    reader: &Reader<'_>,
+    batch: &mut Batch,
+    keys: &'k [Bytes],
+    (start_ts, commit_ts): (Timestamp, Timestamp),
+) -> Result<impl Iterator<Item = &'k Bytes> + use<'k>, MvccError> {
+    let (mut is_ended, mut scratch) = (Vec::new(), Vec::new());
+    if let (false, Some(first), Some(last)) = (reader.runs().is_empty(), keys.first(), keys.last()) {
+        is_ended.resize(keys.len(), false);
+        for run in runs_of(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
+            let (run, mut next) = (run?, 0);
+            let position = |entry| {
+                run.key_into(entry, &mut scratch);
+                if *keys.get(next)? != scratch {
+                    next += keys[next..].binary_search_by(|key| key[..].cmp(&scratch)).ok()?;
+                }
+                next += 1;
+                Some(next - 1)
+            };
+            let Some(positions) = (0..run.entry_count()).map(position).collect::<Option<Vec<_>>>() else { continue };
+            run.value_into(0, &mut scratch);
+            let lock = lock::expect_lock(&run.key, &scratch)?;
+            match commit_ts {
+                Timestamp::ZERO => batch.delete(Cf::Lock, run.key),
+                _ if commit_ts < lock.min_commit_ts => continue,
+                _ => batch.unpack(run.key, lock.version_offset_in_run(), codec::versioned(&[], commit_ts)),
+            }
+            positions.into_iter().for_each(|at| is_ended[at] = true);
+        }
+    }
+    Ok(keys.iter().enumerate().filter(move |(at, _)| is_ended.get(*at) != Some(&true)).map(|(_, key)| key))
+}
+
+/// Completes a command's batch: dissolves the run of each lock that it replaces or deletes. The keys of those locks must
+/// ascend.
+pub fn dissolve_runs(reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccError> {
+    if reader.runs().is_empty() {
+        return Ok(());
+    }
+    let mut keys_by_run = BTreeMap::<Bytes, Vec<Bytes>>::new();
+    for op in &batch.ops {
+        let key = match &op.kind {
+            Some(Kind::Put(put)) if put.cf() == Cf::Lock && run::user_key(&put.key, &put.value).is_none() => &put.key,
+            Some(Kind::Delete(delete)) if delete.cf() == Cf::Lock => &delete.key,
+            _ => continue,
+        };
+        if let Some(run_key) = reader.run_key_of(key)? {
+            keys_by_run.entry(run_key).or_default().push(key.clone());
+        }
+    }
+    keys_by_run.into_iter().for_each(|(run_key, keys)| batch.dissolve_run(run_key, keys));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftstore::engine::{Engine, memory::MemoryEngine};
+
+    use super::*;
+
+    /// Data directories and Raft logs hold these bytes, so they must not change.
+    #[test]
+    fn the_format_of_a_run_is_fixed() {
+        let request = PrewriteRequest { start_ts: 10, ttl_ms: 50, spill: 2, primary: "p".into(), ..Default::default() };
+        let (mut packer, mut actual, mut expected) = (RunPacker::new(&request), Batch::default(), Batch::default());
+        for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
+            packer.push(key, NewLock { kind: WriteKind::Put, generation: 3, row_end: None, history: &[], value });
+        }
+        packer.finish(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();
+        let [start_ts, ttl_ms, min_commit_ts, spill, generation] = [10, 50, 11, 2, 3].map(u64::to_be_bytes);
+        let lock = [&b"\x01\x48"[..], &start_ts, &ttl_ms, &min_commit_ts, b"\0\0\0\x01p", &spill, &generation].concat();
+        let version = [&b"\x01\x00"[..], &start_ts, b"v"].concat();
+        let record =
+            [&[0xF2, 1, 0, 58, 0, 2, 0][..], b"k", &lock, &version, &[1, 0, 2, 0, 3, 0, 4, 0], b"a1b2"].concat();
+        expected.put(Cf::Lock, Bytes::from([&b"kb"[..], &start_ts, &spill].concat()), Bytes::from(record));
+        assert_eq!(actual.ops, expected.ops);
+    }
+}

@@ -1,0 +1,46 @@
+//! Remembers which region borders exist only because of size. Unlike a border that a person or a load has asked for,
+//! such a border may go as soon as the data has shrunk. A new PD knows none.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proto::{Region, RegionId};
+
+use crate::operator::Plan;
+
+/// The maximum number of planned regions that are remembered. Those of a failed split are never reported.
+const PLANNED_REGIONS_MAX: usize = 4_096;
+
+/// The borders that this PD's splits by size have made.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SizeBorders {
+    planned_regions: BTreeSet<RegionId>,
+    keys: BTreeSet<Bytes>,
+}
+
+impl SizeBorders {
+    /// Records a plan that is about to run.
+    pub(crate) fn note_plan(&mut self, plan: &Plan) {
+        self.planned_regions.extend(plan.size_split_children().into_iter().flatten().map(|child| child.region));
+        while self.planned_regions.len() > PLANNED_REGIONS_MAX {
+            self.planned_regions.pop_first();
+        }
+    }
+
+    /// Records a region that is new or has a new range.
+    pub(super) fn observe(&mut self, region: &Region) {
+        let range = &region.range;
+        let inside = self.keys.range(range.start.clone()..).take_while(|key| range.contains(key));
+        for key in Vec::from_iter(inside.filter(|key| **key != range.start).cloned()) {
+            self.keys.remove(&key);
+        }
+        if self.planned_regions.remove(&region.id) {
+            self.keys.insert(range.start.clone());
+        }
+    }
+
+    /// Returns whether a split by size has made the border at `key`.
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.keys.contains(key)
+    }
+}

@@ -1,0 +1,198 @@
+//! Decides which thread applies a task, so that a large write does not hold up the log and the other regions. Pure
+//! logic, without I/O.
+//!
+//! ```text
+//!   heavy entry, removal of a replica ─────────────────────────────► background: the apply thread, in order
+//!   light entries ── has the region a background task? ── no ──────► inline: the store loop, at once
+//!                                 └─ yes ──► wait here until it has none, or until its next one takes them along
+//! ```
+//!
+//! So a region is on one thread at a time, and its tasks keep their order. Light entries wait here and not in the
+//! thread's queue, because a busy region would never leave that queue again.
+//!
+//! Each heavy entry is a task, and thus an engine batch, of its own. RocksDB writes one batch at a time, so an inline
+//! write waits for at most one such entry.
+//!
+//! Two kinds of entries touch another region. A split reads the tombstones of its new regions, and is in one queue with
+//! the removals that write them. CommitMerge is issued only when neither region has a task, and is always light.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use proto::RegionId;
+use raft::eraftpb::Entry;
+
+use crate::{
+    config::{Planted, StoreConfig},
+    effect::{ApplyTask, ApplyWork},
+};
+
+/// The limit on the entries of background tasks and of the tasks that wait for them, in bytes.
+const BACKLOG_BYTES: usize = 64 << 20;
+/// The limit on the number of background tasks. A heavy entry may be small, so bytes alone do not limit the lag.
+const BACKLOG_TASKS: usize = 256;
+
+/// The tasks that may start. Apply `inline` before `background` starts, and report the results in that order too.
+#[derive(Debug, Default)]
+pub struct RoutedTasks {
+    /// The tasks to apply at once, in one batch.
+    pub inline: Vec<ApplyTask>,
+    /// The tasks to append to the apply thread's queue. Call [`ApplyRouter::finish_oldest`] after each.
+    pub background: Vec<ApplyTask>,
+}
+
+#[derive(Default)]
+struct RegionBacklog {
+    background_tasks: usize,
+    waiting_tasks: Vec<ApplyTask>,
+}
+
+/// Divides a store's apply tasks between the store loop and the apply thread.
+#[derive(Default)]
+pub struct ApplyRouter {
+    /// The region and the bytes of each unfinished background task, the oldest first.
+    background: VecDeque<(RegionId, usize)>,
+    regions: BTreeMap<RegionId, RegionBacklog>,
+    backlog_bytes: usize,
+    ignores_order: bool,
+}
+
+impl ApplyRouter {
+    /// A router without tasks.
+    pub fn new(config: &StoreConfig) -> Self {
+        ApplyRouter { ignores_order: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
+    }
+
+    /// Takes tasks in the order in which the store has issued them. `is_heavy` must be true for a split and false for
+    /// CommitMerge, as [`super::is_heavy`] is.
+    pub fn route(&mut self, tasks: Vec<ApplyTask>, is_heavy: impl Fn(&Entry) -> bool) -> RoutedTasks {
+        let is_light =
+            |task: &ApplyTask| matches!(&task.work, ApplyWork::Entries(entries) if !entries.iter().any(&is_heavy));
+        if tasks.iter().all(|task| !self.regions.contains_key(&task.region.id) && is_light(task)) {
+            return RoutedTasks { inline: tasks, background: Vec::new() };
+        }
+        let mut routed = RoutedTasks::default();
+        for task in tasks {
+            let ApplyWork::Entries(entries) = &task.work else {
+                self.route_heavy(task, &mut routed);
+                continue;
+            };
+            for entries in entries.chunk_by(|first, second| !is_heavy(first) && !is_heavy(second)) {
+                let part = ApplyTask { region: task.region.clone(), work: ApplyWork::Entries(entries.to_vec()) };
+                if is_heavy(&entries[0]) {
+                    self.route_heavy(part, &mut routed);
+                } else if let Some(backlog) = self.regions.get_mut(&part.region.id).filter(|_| !self.ignores_order) {
+                    self.backlog_bytes += task_bytes(&part);
+                    backlog.waiting_tasks.push(part);
+                } else {
+                    routed.inline.push(part);
+                }
+            }
+        }
+        routed
+    }
+
+    fn route_heavy(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
+        self.backlog_bytes += task_bytes(&task);
+        let backlog = self.regions.entry(task.region.id).or_default();
+        for task in backlog.waiting_tasks.drain(..).chain([task]) {
+            backlog.background_tasks += 1;
+            self.background.push_back((task.region.id, task_bytes(&task)));
+            routed.background.push(task);
+        }
+    }
+
+    /// Records that the oldest background task is applied. The tasks that have waited for it go back to the front of
+    /// `unrouted_tasks`. Panics if there is no background task.
+    pub fn finish_oldest(&mut self, unrouted_tasks: &mut Vec<ApplyTask>) {
+        let (region, bytes) = self.background.pop_front().expect("a result has a task");
+        self.backlog_bytes -= bytes;
+        let backlog = self.regions.get_mut(&region).expect("a region with a task has a backlog");
+        backlog.background_tasks -= 1;
+        if backlog.background_tasks == 0 {
+            self.backlog_bytes -= backlog.waiting_tasks.iter().map(task_bytes).sum::<usize>();
+            unrouted_tasks.splice(..0, backlog.waiting_tasks.drain(..));
+            self.regions.remove(&region);
+        }
+    }
+
+    /// Returns whether no background task is unfinished.
+    pub fn is_idle(&self) -> bool {
+        self.background.is_empty()
+    }
+
+    /// Returns whether the store must wait for the apply thread before it takes more events. Nothing else limits a
+    /// follower's backlog, because it acknowledges entries before it applies them.
+    pub fn is_full(&self) -> bool {
+        self.backlog_bytes > BACKLOG_BYTES || self.background.len() > BACKLOG_TASKS
+    }
+}
+
+fn task_bytes(task: &ApplyTask) -> usize {
+    match &task.work {
+        ApplyWork::Entries(entries) => entries.iter().map(|entry| entry.data.len() + size_of::<Entry>()).sum(),
+        ApplyWork::Destroy(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{Epoch, PeerId, Region};
+
+    use super::*;
+    use crate::{apply::tests::region, keys::Tombstone};
+
+    /// Builds a task with an entry for each word. Words in capitals are heavy.
+    fn task(id: u64, words: &str) -> ApplyTask {
+        let entries = words.split(' ').map(|word| Entry { data: word.to_string().into(), ..Entry::default() });
+        let region = Region { id: RegionId(id), ..region() }.into();
+        ApplyTask { region, work: ApplyWork::Entries(entries.collect()) }
+    }
+
+    fn show(tasks: &[ApplyTask]) -> String {
+        let letters = |task: &ApplyTask| match &task.work {
+            ApplyWork::Entries(entries) => entries.iter().map(|entry| char::from(entry.data[0])).collect(),
+            ApplyWork::Destroy(_) => "destroy".to_string(),
+        };
+        Vec::from_iter(tasks.iter().map(letters)).join(" ")
+    }
+
+    fn route(router: &mut ApplyRouter, tasks: Vec<ApplyTask>) -> [String; 2] {
+        let routed = router.route(tasks, |entry| entry.data[0].is_ascii_uppercase());
+        [show(&routed.inline), show(&routed.background)]
+    }
+
+    #[test]
+    fn light_entries_wait_only_for_their_own_region() {
+        let mut router = ApplyRouter::default();
+        assert_eq!(route(&mut router, vec![task(1, "a b C D e"), task(2, "x Y")]), ["ab x", "C D Y"]);
+        assert_eq!(route(&mut router, vec![task(1, "f"), task(3, "m")]), ["m", ""]);
+        let mut unrouted_tasks = vec![task(1, "g")];
+        router.finish_oldest(&mut unrouted_tasks);
+        assert_eq!(show(&unrouted_tasks), "g");
+        router.finish_oldest(&mut unrouted_tasks);
+        assert_eq!(route(&mut router, unrouted_tasks), ["e f g", ""]);
+    }
+
+    #[test]
+    fn a_background_task_takes_the_waiting_entries_along() {
+        let mut router = ApplyRouter::default();
+        let work = ApplyWork::Destroy(Tombstone { peer: PeerId(1), epoch: Epoch::default(), merged: None });
+        assert_eq!(route(&mut router, vec![task(1, "A b c D e")]), ["", "A bc D"]);
+        assert_eq!(route(&mut router, vec![ApplyTask { region: region().into(), work }]), ["", "e destroy"]);
+        (0..5).for_each(|_| router.finish_oldest(&mut Vec::new()));
+        assert!(router.is_idle() && router.regions.is_empty() && router.backlog_bytes == 0);
+    }
+
+    #[test]
+    fn the_backlog_is_limited_in_tasks_and_in_bytes() {
+        for tasks in [vec![task(1, "A"); BACKLOG_TASKS], vec![task(1, &"b".repeat(BACKLOG_BYTES / 1024)); 1024]] {
+            let mut router = ApplyRouter::default();
+            route(&mut router, vec![task(1, "A")]);
+            assert!(!router.is_full());
+            route(&mut router, tasks);
+            assert!(router.is_full());
+            router.finish_oldest(&mut Vec::new());
+            assert!(!router.is_full());
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Reads and cuts runs ([`crate::engine::run`]) while entries are applied.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proto::Cf;
+
+use super::ApplyBatch;
+use crate::engine::{EngineError, WriteOp, run::Run};
+
+impl ApplyBatch<'_> {
+    /// Returns the run under `key`, as the writes of this batch leave it.
+    pub(super) fn read_run(&self, key: &Bytes) -> Result<Option<Run>, EngineError> {
+        let changes_key = |op: &&WriteOp| match op {
+            WriteOp::Put(cf, op_key, _) | WriteOp::Delete(cf, op_key) => *cf == Cf::Lock && op_key == key,
+            WriteOp::DeleteRange(cf, start, end) => *cf == Cf::Lock && start <= key && (end.is_empty() || key < end),
+        };
+        match self.ops.iter().rfind(changes_key) {
+            Some(op) => Ok(Run::written_by(op)),
+            None => Run::read(&**self.base_snapshot.get_or_init(|| self.engine.snapshot()), key),
+        }
+    }
+
+    /// Cuts the runs that cross one of the sorted `borders`.
+    pub(super) fn cut_runs(&mut self, borders: &[Bytes]) -> Result<(), EngineError> {
+        let index = self.base_snapshot.get_or_init(|| self.engine.snapshot()).runs();
+        let old_keys = borders.iter().flat_map(|border| index.overlapping(border, border)).map(|run| run.key.clone());
+        let new_keys = self.ops.iter().filter_map(Run::written_by).map(|run| run.key);
+        for key in BTreeSet::from_iter(old_keys.chain(new_keys)) {
+            // The index may differ between replicas, so only the run itself decides.
+            let crosses = |run: &Run| borders.iter().any(|border| run.first_key() < border && *border <= run.key);
+            if let Some(run) = self.read_run(&key)?.filter(|run| self.cuts_runs && crosses(run)) {
+                self.ops.push(WriteOp::Delete(Cf::Lock, key));
+                self.ops.extend(run.cut(borders).into_iter().map(|run| WriteOp::Put(Cf::Lock, run.key, run.record)));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Applies tasks on the caller's thread or on the apply thread, as [`ApplyRouter`] decides.
+//!
+//! The apply thread has ordinary priority. With a lower one it would be preempted for long in the middle of a write,
+//! and the store loop's next write would wait for it.
+
+use std::{
+    sync::{
+        Arc,
+        mpsc::{self, Receiver, Sender},
+    },
+    thread::JoinHandle,
+};
+
+use super::{
+    Drivers, catch_panic, hasher,
+    time_slice::{DEFAULT_SLICE_NS, set_slice},
+};
+use crate::{
+    Applier, Event, MonotonicClock, StoreConfig, StoreHandle,
+    apply::{ApplyRouter, is_heavy},
+    effect::{ApplyResult, ApplyTask},
+    engine::EngineError,
+};
+
+/// What both threads need to apply tasks.
+struct ApplyContext {
+    applier: Applier,
+    handle: StoreHandle,
+    clock: Arc<dyn MonotonicClock>,
+    hasher: hasher::Queue,
+}
+
+impl ApplyContext {
+    fn apply(&self, tasks: Vec<ApplyTask>) -> Result<Event, String> {
+        let begun = self.clock.now();
+        let results = self.applier.run(tasks).map_err(|error| {
+            if matches!(error, EngineError::Corrupt(_)) {
+                self.handle.damage().block_apply();
+            }
+            format!("applying failed: {error}")
+        })?;
+        let counters = self.handle.counters();
+        counters.apply_seconds.observe(self.clock.now().since(begun).as_secs_f64());
+        for result in &results {
+            if let ApplyResult::Entries { region, outcomes, .. } = result {
+                counters.count_applied(*region, outcomes.len());
+            }
+        }
+        self.applier.take_marked().into_iter().for_each(|marked| self.hasher.push(marked));
+        Ok(Event::Applied(results))
+    }
+
+    /// Runs the apply thread, until a task fails or a channel is closed.
+    fn run_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
+        // A thread inherits its creator's time slice, and a short one would keep the store loop from preempting it.
+        set_slice(DEFAULT_SLICE_NS);
+        for task in tasks {
+            let result = catch_panic(|| self.apply(vec![task]));
+            let has_failed = result.is_err();
+            let is_closed = results.send(result).is_err();
+            // The empty event makes the store take a turn, which collects the result.
+            self.handle.complete(Event::Applied(Vec::new()));
+            if has_failed || is_closed {
+                return;
+            }
+        }
+    }
+}
+
+/// Joins a thread when it is dropped.
+struct JoinGuard(Option<JoinHandle<()>>);
+
+impl Drop for JoinGuard {
+    fn drop(&mut self) {
+        // Ignore a panic: the thread has already printed it.
+        let _ = self.0.take().map(JoinHandle::join);
+    }
+}
+
+/// Owns the apply thread. Dropping it ends the thread after its current task; the next start replays the log.
+pub(super) struct ApplyDriver {
+    context: Arc<ApplyContext>,
+    router: ApplyRouter,
+    /// The thread's queue, which `router` bounds.
+    tasks: Sender<ApplyTask>,
+    results: Receiver<Result<Event, String>>,
+    // This field must be declared after the channels, so that they are closed before the thread is joined.
+    _thread: JoinGuard,
+}
+
+impl ApplyDriver {
+    pub(super) fn start(
+        drivers: &Drivers,
+        config: &StoreConfig,
+        handle: StoreHandle,
+        hasher: hasher::Queue,
+    ) -> std::io::Result<ApplyDriver> {
+        let applier = Applier::new(drivers.engine.clone(), config);
+        let context = Arc::new(ApplyContext { applier, handle, clock: drivers.clock.clone(), hasher });
+        let ((tasks, task_receiver), (result_sender, results)) = (mpsc::channel(), mpsc::channel());
+        let thread_context = context.clone();
+        let run = move || thread_context.run_thread(&task_receiver, &result_sender);
+        let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;
+        Ok(ApplyDriver { context, router: ApplyRouter::new(config), tasks, results, _thread: JoinGuard(Some(thread)) })
+    }
+
+    /// Applies the light tasks and starts the heavy ones. The store must get the returned events before those of the
+    /// next `collect_results`.
+    pub(super) fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<Event>, String> {
+        let routed = self.router.route(tasks, is_heavy);
+        let events = if routed.inline.is_empty() { Vec::new() } else { vec![self.context.apply(routed.inline)?] };
+        for task in routed.background {
+            // If the thread has ended, its error is among the results.
+            let _ = self.tasks.send(task);
+        }
+        Ok(events)
+    }
+
+    /// Returns whether `collect_results` may block.
+    pub(super) fn is_full(&self) -> bool {
+        self.router.is_full()
+    }
+
+    /// Appends the thread's results to `events`, and returns the tasks that waited for them to `unrouted_tasks`. Blocks
+    /// while the backlog is above its limit. Fails if the thread has failed.
+    pub(super) fn collect_results(
+        &mut self,
+        events: &mut Vec<Event>,
+        unrouted_tasks: &mut Vec<ApplyTask>,
+    ) -> Result<(), String> {
+        while !self.router.is_idle()
+            && let Some(result) = if self.is_full() { self.results.recv().ok() } else { self.results.try_recv().ok() }
+        {
+            events.push(result?);
+            self.router.finish_oldest(unrouted_tasks);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Frees the disk space of deleted records on a store with few writes.
+//!
+//! RocksDB compacts a file with many tombstones at once. But tombstones are small, so those for gigabytes of rows or
+//! runs fit into a memtable, where they free nothing. Such a memtable is flushed once its family's files are at rest.
+
+use parking_lot::Mutex;
+use rocksdb::{DB, FlushOptions};
+
+use super::{Cf, EngineError, cf_handle, engine_error, int_property};
+
+/// The number of tombstones that is worth a flush, by family. A record of `lock` may be a run of 64 KiB.
+const TOMBSTONES_MIN: [(Cf, u64); 2] = [(Cf::Data, 1024), (Cf::Lock, 16)];
+/// A family with fewer bytes in files has too little to free.
+const FILE_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Default)]
+struct FamilyState {
+    /// The size of the family's files at the last check.
+    file_bytes: u64,
+    has_range_tombstone: bool,
+}
+
+/// Decides when a memtable is flushed for the sake of its tombstones.
+#[derive(Default)]
+pub(super) struct SpaceReclaimer([Mutex<FamilyState>; 3]);
+
+impl SpaceReclaimer {
+    /// Records a range tombstone, which RocksDB's count of deletions leaves out.
+    pub(super) fn note_range_deletion(&self, cf: Cf) {
+        self.0[cf as usize].lock().has_range_tombstone = true;
+    }
+
+    /// Starts a flush of each family that has tombstones in memory, and the same files as at the last call.
+    pub(super) fn flush_deletions(&self, db: &DB) -> Result<(), EngineError> {
+        for (cf, tombstones_min) in TOMBSTONES_MIN {
+            let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
+            let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
+            let mut state = self.0[cf as usize].lock();
+            let is_due = std::mem::replace(&mut state.file_bytes, file_bytes) == file_bytes
+                && (std::mem::take(&mut state.has_range_tombstone) || tombstones >= tombstones_min);
+            drop(state);
+            if is_due && file_bytes >= FILE_BYTES_MIN {
+                let mut options = FlushOptions::default();
+                options.set_wait(false);
+                db.flush_cf_opt(cf_handle(db, cf)?, &options).map_err(engine_error)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::*, *};
+
+    #[test]
+    fn deleted_records_leave_the_disk_without_further_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
+        let keys = || (0..2_000).map(|number| Bytes::from(format!("key {number:010}")));
+        let mut noise = std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1)));
+        for cf in [Cf::Data, Cf::Lock] {
+            let put = |key| WriteOp::Put(cf, key, noise.by_ref().take(1024).map(|n| n.to_be_bytes()[0]).collect());
+            engine.write(WriteBatch { ops: keys().map(put).collect() }).unwrap();
+            engine.db.flush_cf(engine.cf_handle(cf).unwrap()).unwrap();
+            engine.write(WriteBatch { ops: keys().map(|key| WriteOp::Delete(cf, key)).collect() }).unwrap();
+        }
+        let size_after_check = || {
+            engine.reclaim_space().unwrap();
+            engine.db.wait_for_compact(&Default::default()).unwrap();
+            engine.approximate_size(b"", b"").unwrap()
+        };
+        let version = engine.files_version();
+        assert!(size_after_check() > 3 * FILE_BYTES_MIN, "the files have only just changed");
+        assert!(size_after_check() < FILE_BYTES_MIN / 10);
+        assert_ne!(engine.files_version(), version);
+    }
+}

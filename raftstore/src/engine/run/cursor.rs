@@ -1,0 +1,265 @@
+//! Reads the entries of runs as if they were single records of the `lock` column family.
+
+use proto::Cf;
+
+use super::{Run, RunBounds, index::Layer, user_key};
+use crate::engine::{Cursor, EngineError, Snapshot};
+
+/// Finds keys in the runs of a snapshot. It keeps the last run of each layer, so ascending keys are cheap.
+pub struct RunLookup<'a> {
+    snapshot: &'a dyn Snapshot,
+    positions: Vec<LayerPosition<'a>>,
+    /// No run has an entry in `gap[0]..gap[1]`.
+    gap: [Vec<u8>; 2],
+}
+
+/// The first run of a layer whose key lies above `from`.
+#[derive(Default)]
+struct LayerPosition<'a> {
+    from: Option<Vec<u8>>,
+    bounds: Option<RunBounds<'a>>,
+    run: Option<Run>,
+}
+
+impl<'a> RunLookup<'a> {
+    /// Allocates nothing if the snapshot has no runs.
+    pub fn new(snapshot: &'a dyn Snapshot) -> Self {
+        RunLookup {
+            snapshot,
+            gap: Default::default(),
+            positions: snapshot.runs().layers().iter().map(|_| LayerPosition::default()).collect(),
+        }
+    }
+
+    /// Returns the run that has an entry for `key`, and the entry's position.
+    pub fn find(&mut self, key: &[u8]) -> Result<Option<(&Run, usize)>, EngineError> {
+        let [gap_start, gap_end] = &mut self.gap;
+        if self.positions.is_empty() || (*key < **gap_end && **gap_start <= *key) {
+            return Ok(None);
+        }
+        gap_end.clear();
+        let (mut next_key, mut scratch) = (vec![u8::MAX], Vec::new());
+        for (at, position) in self.positions.iter_mut().enumerate() {
+            if position.from.as_ref().is_none_or(|from| *key < **from)
+                || position.bounds.is_some_and(|run| **run.key <= *key)
+            {
+                position.bounds = self.snapshot.runs().layers()[at].above(key).next();
+                key.clone_into(position.from.get_or_insert_default());
+            }
+            let Some(bounds) = position.bounds else { continue };
+            let mut next_of_layer = if *key < **bounds.first { &bounds.first[..] } else { &bounds.key[..] };
+            if **bounds.first <= *key
+                && let Some(run) = read_cached(self.snapshot, bounds, &mut position.run)?
+            {
+                match run.search(key) {
+                    Ok(entry) => return Ok(Some((run, entry))),
+                    Err(entry) if entry < run.entry_count() => {
+                        run.key_into(entry, &mut scratch);
+                        next_of_layer = &scratch;
+                    }
+                    Err(_) => {}
+                }
+            }
+            if *next_of_layer < *next_key {
+                next_of_layer.clone_into(&mut next_key);
+            }
+        }
+        key.clone_into(gap_start);
+        *gap_end = next_key;
+        Ok(None)
+    }
+}
+
+fn read_cached<'r>(
+    snapshot: &dyn Snapshot,
+    bounds: RunBounds<'_>,
+    cache: &'r mut Option<Run>,
+) -> Result<Option<&'r Run>, EngineError> {
+    if cache.as_ref().is_none_or(|run| run.key != bounds.key) {
+        *cache = Run::read(snapshot, bounds.key)?;
+    }
+    Ok(cache.as_ref())
+}
+
+/// Like [`Snapshot::cursor`] for the `lock` column family, but with the entries of runs in place of the runs.
+pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
+    let records = snapshot.cursor(Cf::Lock, lower, upper);
+    if snapshot.runs().is_empty() {
+        return records;
+    }
+    let new = |layer| LayerCursor { snapshot, layer, run: None, entry: None, key: Vec::new() };
+    Box::new(MergingCursor {
+        records,
+        has_record: false,
+        layers: snapshot.runs().layers_in(lower, upper).map(new).collect(),
+        lower: lower.to_vec(),
+        upper: (!upper.is_empty()).then(|| upper.to_vec()),
+        is_forward: true,
+        source: None,
+        value: Vec::new(),
+    })
+}
+
+/// A cursor over the entries of one layer.
+struct LayerCursor<'a> {
+    snapshot: &'a dyn Snapshot,
+    layer: &'a Layer,
+    run: Option<Run>,
+    /// The position of the current entry in `run`; `None` at the end.
+    entry: Option<usize>,
+    key: Vec<u8>,
+}
+
+impl LayerCursor<'_> {
+    /// Moves to the first of `runs` in which `choose` finds an entry.
+    fn enter<'r>(
+        &mut self,
+        runs: impl Iterator<Item = RunBounds<'r>>,
+        choose: impl Fn(&Run) -> Option<usize>,
+    ) -> Result<(), EngineError> {
+        self.entry = None;
+        for bounds in runs {
+            if let Some(run) = read_cached(self.snapshot, bounds, &mut self.run)?
+                && let Some(entry) = choose(run).filter(|entry| *entry < run.entry_count())
+            {
+                run.key_into(*self.entry.insert(entry), &mut self.key);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
+        self.enter(self.layer.above(key), |run| Some(run.search(key).unwrap_or_else(|at| at)))
+    }
+
+    /// Moves to the last entry below `key`. `None` is above all keys.
+    fn seek_below(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
+        let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|at| at));
+        self.enter(self.layer.up_to(key), |run| end(run).checked_sub(1))
+    }
+
+    fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {
+        let (Some(run), Some(entry)) = (&self.run, self.entry) else { return Ok(()) };
+        match entry.checked_add_signed(if is_forward { 1 } else { -1 }).filter(|next| *next < run.entry_count()) {
+            Some(next) => run.key_into(*self.entry.insert(next), &mut self.key),
+            None if is_forward => self.seek(&successor(&self.key))?,
+            None => self.seek_below(Some(&self.key.clone()))?,
+        }
+        Ok(())
+    }
+}
+
+fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// Where the current record of a [`MergingCursor`] comes from.
+#[derive(Clone, Copy)]
+enum Source {
+    Records,
+    Layer(usize),
+}
+
+/// Merges the single records with the layers. No key is in two of them.
+struct MergingCursor<'a> {
+    records: Box<dyn Cursor + 'a>,
+    has_record: bool,
+    layers: Vec<LayerCursor<'a>>,
+    lower: Vec<u8>,
+    upper: Option<Vec<u8>>,
+    is_forward: bool,
+    source: Option<Source>,
+    value: Vec<u8>,
+}
+
+impl MergingCursor<'_> {
+    /// Chooses the source with the nearest key. `records` passes a run only then, so that it reads no distant runs.
+    fn choose_source(&mut self) -> Result<bool, EngineError> {
+        loop {
+            let is_inside = |key: &Vec<u8>| *key >= self.lower && self.upper.as_ref().is_none_or(|upper| key < upper);
+            let layers =
+                self.layers.iter().enumerate().filter(|(_, layer)| layer.entry.is_some() && is_inside(&layer.key));
+            let record = self.has_record.then(|| (Source::Records, self.records.key()));
+            let heads = layers.map(|(at, layer)| (Source::Layer(at), &layer.key[..])).chain(record);
+            self.source = heads.reduce(|a, b| if (a.1 < b.1) == self.is_forward { a } else { b }).map(|head| head.0);
+            match self.source {
+                Some(Source::Records) if user_key(self.records.key(), self.records.value()).is_some() => {
+                    self.step_source()?
+                }
+                Some(Source::Layer(at))
+                    if let LayerCursor { run: Some(run), entry: Some(entry), .. } = &self.layers[at] =>
+                {
+                    run.value_into(*entry, &mut self.value);
+                    return Ok(true);
+                }
+                source => return Ok(source.is_some()),
+            }
+        }
+    }
+
+    fn step_source(&mut self) -> Result<(), EngineError> {
+        match self.source {
+            Some(Source::Layer(at)) => self.layers[at].step(self.is_forward)?,
+            Some(Source::Records) if self.is_forward => self.has_record = self.records.next()?,
+            Some(Source::Records) => self.has_record = self.records.prev()?,
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, is_forward: bool) -> Result<bool, EngineError> {
+        if self.source.is_some() && self.is_forward != is_forward {
+            let key = self.key().to_vec();
+            if is_forward { self.seek(&key) } else { self.seek_for_prev(&key) }?;
+        }
+        self.step_source()?;
+        self.choose_source()
+    }
+
+    fn seek_layers_below(&mut self, key: Option<&[u8]>) -> Result<bool, EngineError> {
+        let end = key.into_iter().chain(self.upper.as_deref()).min();
+        self.layers.iter_mut().try_for_each(|layer| layer.seek_below(end))?;
+        self.is_forward = false;
+        self.choose_source()
+    }
+}
+
+impl Cursor for MergingCursor<'_> {
+    fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
+        let key = key.max(&self.lower);
+        (self.has_record, self.is_forward) = (self.records.seek(key)?, true);
+        self.layers.iter_mut().try_for_each(|layer| layer.seek(key))?;
+        self.choose_source()
+    }
+
+    fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
+        self.has_record = self.records.seek_for_prev(key)?;
+        self.seek_layers_below(Some(&successor(key)))
+    }
+
+    fn seek_to_first(&mut self) -> Result<bool, EngineError> {
+        self.seek(&[])
+    }
+
+    fn seek_to_last(&mut self) -> Result<bool, EngineError> {
+        self.has_record = self.records.seek_to_last()?;
+        self.seek_layers_below(None)
+    }
+
+    fn next(&mut self) -> Result<bool, EngineError> {
+        self.step(true)
+    }
+
+    fn prev(&mut self) -> Result<bool, EngineError> {
+        self.step(false)
+    }
+
+    fn key(&self) -> &[u8] {
+        if let Some(Source::Layer(at)) = self.source { &self.layers[at].key } else { self.records.key() }
+    }
+
+    fn value(&self) -> &[u8] {
+        if let Some(Source::Layer(_)) = self.source { &self.value } else { self.records.value() }
+    }
+}

@@ -1,0 +1,188 @@
+//! The bounds of an engine's runs, in memory.
+//!
+//! The runs are spread over layers, in each of which they do not overlap. So a key costs one search for each layer.
+//! Every engine snapshot has its own copy of the index, which may name too many runs, but never too few.
+
+use std::{ops::Bound, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use proto::{Cf, KeyRange};
+
+use super::{Run, malformed, user_key};
+use crate::engine::{EngineError, Snapshot, WriteOp};
+
+/// Where a run's entries lie.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunBounds<'a> {
+    /// No entry lies below this key.
+    pub first: &'a Bytes,
+    /// The run's key in the engine, which lies above all its entries.
+    pub key: &'a Bytes,
+}
+
+/// The first keys of runs that do not overlap, by the runs' keys. Copies share their entries.
+#[derive(Clone, Default)]
+pub(super) struct Layer(immutable_chunkmap::map::Map<Bytes, Bytes, 32>);
+
+impl Layer {
+    fn range(&self, bounds: (Bound<Bytes>, Bound<Bytes>)) -> impl DoubleEndedIterator<Item = RunBounds<'_>> {
+        self.0.range::<Bytes, _>(bounds).map(|(key, first)| RunBounds { first, key })
+    }
+
+    /// The runs whose keys lie above `key`, in ascending order.
+    pub(super) fn above<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
+        self.range((Bound::Excluded(Bytes::copy_from_slice(key)), Bound::Unbounded))
+    }
+
+    /// The runs that begin at or below `key`, in descending order. `None` is above all keys.
+    pub(super) fn up_to<'a>(&'a self, key: Option<&[u8]>) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
+        let end = match key.and_then(|key| self.above(key).next().map(|run| (run.key.clone(), **run.first <= *key))) {
+            Some((run_key, true)) => Bound::Included(run_key),
+            Some((run_key, false)) => Bound::Excluded(run_key),
+            None => Bound::Unbounded,
+        };
+        self.range((Bound::Unbounded, end)).rev()
+    }
+
+    fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
+        self.above(start).take_while(move |run| end.is_empty() || **run.first < *end)
+    }
+}
+
+/// The bounds of the runs of one engine snapshot. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct RunIndex(Option<Arc<Vec<Layer>>>);
+
+impl RunIndex {
+    /// Returns whether there is no run.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(super) fn layers(&self) -> &[Layer] {
+        self.0.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn layers_in<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &'a Layer> {
+        self.layers().iter().filter(move |layer| layer.overlapping(start, end).next().is_some())
+    }
+
+    /// The runs that may have entries in `start..end`, in no particular order. An empty `end` is above all keys.
+    pub fn overlapping<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = RunBounds<'a>> {
+        self.layers().iter().flat_map(move |layer| layer.overlapping(start, end))
+    }
+
+    /// An upper bound of the number of runs that span any one key of `start..end`.
+    pub fn depth(&self, start: &[u8], end: &[u8]) -> usize {
+        self.layers_in(start, end).count()
+    }
+
+    fn first_key_of(&self, run_key: &Bytes) -> Option<&Bytes> {
+        self.layers().iter().find_map(|layer| layer.0.get(run_key))
+    }
+
+    fn insert(&mut self, run_key: &Bytes, first: Bytes) {
+        if self.first_key_of(run_key) == Some(&first) {
+            return;
+        }
+        self.remove(run_key);
+        let layers = Arc::make_mut(self.0.get_or_insert_default());
+        let free = layers.iter().position(|layer| layer.overlapping(&first, run_key).next().is_none());
+        let at = free.unwrap_or(layers.len());
+        layers.resize_with(layers.len().max(at + 1), Layer::default);
+        // The key is copied, or it would keep its whole log entry in memory.
+        layers[at].0.insert_cow(Bytes::copy_from_slice(run_key), first);
+    }
+
+    fn remove(&mut self, run_key: &Bytes) {
+        let Some(at) = self.layers().iter().position(|layer| layer.0.get(run_key).is_some()) else { return };
+        let layers = Arc::make_mut(self.0.get_or_insert_default());
+        layers[at].0.remove_cow(run_key);
+        layers.retain(|layer| layer.0.len() > 0);
+        self.0.take_if(|layers| layers.is_empty());
+    }
+}
+
+/// Keeps an engine's [`RunIndex`] up to date: a run enters before it becomes visible, and leaves afterwards.
+#[derive(Default)]
+pub struct RunTracker(RwLock<RunIndex>);
+
+impl RunTracker {
+    /// Calls `take` with the index. It holds for any engine snapshot that is taken during the call.
+    pub(crate) fn with_index<T>(&self, take: impl FnOnce(RunIndex) -> T) -> T {
+        let index = self.0.read();
+        take(index.clone())
+    }
+
+    pub(crate) fn before_write(&self, ops: &[WriteOp]) {
+        for run in ops.iter().filter_map(Run::written_by) {
+            let (mut index, first) = (self.0.write(), run.first_key());
+            if index.first_key_of(&run.key).is_none_or(|old_first| first < *old_first) {
+                index.insert(&run.key, first);
+            }
+        }
+    }
+
+    pub(crate) fn after_write(&self, ops: &[WriteOp]) {
+        if self.0.read().is_empty() {
+            return;
+        }
+        // One guard spans all changes, because a batch may delete a run and then write another under the same key.
+        let mut guard = None;
+        for op in ops {
+            match op {
+                WriteOp::Delete(Cf::Lock, key) => guard.get_or_insert_with(|| self.0.write()).remove(key),
+                WriteOp::DeleteRange(Cf::Lock, start, end) => {
+                    let index = guard.get_or_insert_with(|| self.0.write());
+                    let before = index.clone();
+                    let inside = before.overlapping(start, end).filter(|run| end.is_empty() || run.key < end);
+                    inside.for_each(|run| index.remove(run.key));
+                }
+                _ if let Some(run) = Run::written_by(op) => {
+                    guard.get_or_insert_with(|| self.0.write()).insert(&run.key, run.first_key());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Adds the runs of `range`, which have reached the engine without a write: before a start, or in ingested files.
+    pub(crate) fn load(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<(), EngineError> {
+        self.scan(snapshot, range, true, &mut Vec::new())
+    }
+
+    /// Adds all runs that can be read. If a block is damaged, returns the keys that unknown runs may span.
+    pub(crate) fn load_around_damage(&self, snapshot: &dyn Snapshot) -> Result<Option<KeyRange>, EngineError> {
+        let (mut below, mut above) = (Vec::new(), Vec::new());
+        for (is_forward, last_key) in [(true, &mut below), (false, &mut above)] {
+            match self.scan(snapshot, &KeyRange::default(), is_forward, last_key) {
+                Err(EngineError::Corrupt(_)) => {}
+                result => return result.map(|()| None),
+            }
+        }
+        // A run begins below its record, but within the same index.
+        below.truncate(proto::keyspace::PREFIX_LEN);
+        Ok(Some(KeyRange::new(below, above)))
+    }
+
+    fn scan(
+        &self,
+        snapshot: &dyn Snapshot,
+        range: &KeyRange,
+        is_forward: bool,
+        last_key: &mut Vec<u8>,
+    ) -> Result<(), EngineError> {
+        let mut cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
+        let mut is_valid = if is_forward { cursor.seek_to_first() } else { cursor.seek_to_last() }?;
+        while is_valid {
+            if user_key(cursor.key(), cursor.value()).is_some() {
+                let [key, record] = [cursor.key(), cursor.value()].map(Bytes::copy_from_slice);
+                self.0.write().insert(&key, Run::parse(&key, &record).ok_or_else(malformed)?.first_key());
+            }
+            cursor.key().clone_into(last_key);
+            is_valid = if is_forward { cursor.next() } else { cursor.prev() }?;
+        }
+        Ok(())
+    }
+}

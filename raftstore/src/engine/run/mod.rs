@@ -1,0 +1,238 @@
+//! Runs: records of the `lock` column family that each stand for many sorted records. Pure logic, without I/O.
+//!
+//! ```text
+//!   key      last key ‖ id (16 bytes)
+//!   record   F2 ‖ key prefix length ‖ value prefix length ‖ count ‖ key prefix ‖ value prefix ‖
+//!            (end of key suffix ‖ end of value suffix) each ‖ (key suffix ‖ value suffix) each      numbers are u16 LE
+//! ```
+//!
+//! A run lies among the keys that it holds, so Raft snapshots, checksums and sizes cover it like any other record. It
+//! never crosses a region's border: a split cuts it.  To change one entry, the run is dissolved into single records.
+//!
+//! A seek cannot find the runs that begin below a key, so each engine keeps their bounds in memory ([`RunIndex`]).
+//! Readers of the family use [`RunLookup`] and [`lock_cursor`], which show a run's entries as single records.
+
+mod cursor;
+mod index;
+#[cfg(test)]
+mod tests;
+
+use bytes::{BufMut, Bytes};
+use proto::{Cf, wire};
+
+use super::{EngineError, Snapshot, WriteOp};
+
+pub use cursor::{RunLookup, lock_cursor};
+pub use index::{RunBounds, RunIndex, RunTracker};
+
+/// The length of the id at the end of a run's key, in bytes.
+pub const ID_LEN: usize = 16;
+/// The first byte of a run. No other record of the family may begin with it.
+const TAG: u8 = 0xF2;
+const HEADER_LEN: usize = 1 + 3 * 2;
+/// The bytes of an entry's two offsets.
+const OFFSETS_LEN: usize = 4;
+/// Maximum bytes of a run's record.
+const MAX_BYTES: usize = u16::MAX as usize;
+/// Maximum number of entries, which bounds the engine batch that unpacks a run.
+const MAX_ENTRIES: usize = 4096;
+
+/// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
+pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {
+    key.split_last_chunk::<ID_LEN>().filter(|_| record.first() == Some(&TAG)).map(|(user_key, _)| user_key)
+}
+
+/// A run with at least one entry. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Run {
+    /// The run's key in the engine.
+    pub key: Bytes,
+    /// The run as stored.
+    pub record: Bytes,
+    /// Where the value prefix, the offsets and the suffixes begin in `record`.
+    sections: [usize; 3],
+}
+
+impl Run {
+    /// Returns `None` if the record is no run, or is malformed.
+    pub fn parse(key: &Bytes, record: &Bytes) -> Option<Run> {
+        user_key(key, record)?;
+        let value_prefix = HEADER_LEN + number_at(record, 1);
+        let offsets = value_prefix + number_at(record, 3);
+        let suffixes = offsets + OFFSETS_LEN * number_at(record, 5);
+        let is_whole = suffixes > offsets && suffixes + number_at(record, suffixes - 2) == record.len();
+        is_whole.then(|| Run { key: key.clone(), record: record.clone(), sections: [value_prefix, offsets, suffixes] })
+    }
+
+    /// Returns the run that `op` writes, if any.
+    pub fn written_by(op: &WriteOp) -> Option<Run> {
+        if let WriteOp::Put(Cf::Lock, key, record) = op { Run::parse(key, record) } else { None }
+    }
+
+    /// Reads the run under `key`. Fails with `Corrupt` if another kind of record is there.
+    pub fn read(snapshot: &dyn Snapshot, key: &Bytes) -> Result<Option<Run>, EngineError> {
+        snapshot.get(Cf::Lock, key)?.map(|record| Run::parse(key, &record).ok_or_else(malformed)).transpose()
+    }
+
+    /// The number of entries.
+    pub fn entry_count(&self) -> usize {
+        (self.sections[2] - self.sections[1]) / OFFSETS_LEN
+    }
+
+    fn key_prefix(&self) -> &[u8] {
+        &self.record[HEADER_LEN..self.sections[0]]
+    }
+
+    fn value_prefix(&self) -> &[u8] {
+        &self.record[self.sections[0]..self.sections[1]]
+    }
+
+    /// Returns a suffix by its number. Those of keys have even numbers, and those of values odd ones.
+    #[inline]
+    fn suffix(&self, number: usize) -> &[u8] {
+        let [_, offsets, suffixes] = self.sections;
+        let end = |number: usize| number_at(&self.record, offsets + 2 * number);
+        self.record[suffixes..].get(number.checked_sub(1).map_or(0, end)..end(number)).unwrap_or_default()
+    }
+
+    /// Overwrites `out` with the key of the entry at position `at`.
+    pub fn key_into(&self, at: usize, out: &mut Vec<u8>) {
+        self.key_prefix().clone_into(out);
+        out.extend_from_slice(self.suffix(2 * at));
+    }
+
+    /// Overwrites `out` with the value of the entry at position `at`.
+    pub fn value_into(&self, at: usize, out: &mut Vec<u8>) {
+        self.value_prefix().clone_into(out);
+        out.extend_from_slice(self.suffix(2 * at + 1));
+    }
+
+    /// The lowest key of the entries.
+    pub fn first_key(&self) -> Bytes {
+        [self.key_prefix(), self.suffix(0)].concat().into()
+    }
+
+    /// The highest key of the entries.
+    pub fn last_key(&self) -> Bytes {
+        [self.key_prefix(), self.suffix(2 * (self.entry_count() - 1))].concat().into()
+    }
+
+    /// The keys of the entries in ascending order, as slices of one buffer.
+    pub fn keys(&self) -> impl Iterator<Item = Bytes> {
+        concatenate((0..self.entry_count()).map(|at| [self.key_prefix(), self.suffix(2 * at)]))
+    }
+
+    /// Finds an entry, with the result of [`slice::binary_search`].
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        let (mut low, mut high) = (0, self.entry_count());
+        let Some(suffix) = key.strip_prefix(self.key_prefix()) else {
+            return Err(if key < self.key_prefix() { low } else { high });
+        };
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.suffix(2 * middle).cmp(suffix) {
+                std::cmp::Ordering::Less => low = middle + 1,
+                std::cmp::Ordering::Equal => return Ok(middle),
+                std::cmp::Ordering::Greater => high = middle,
+            }
+        }
+        Err(low)
+    }
+
+    /// Returns the run of the entries at the ascending `positions`, under its own last key. `None` if there are none.
+    fn select(&self, positions: impl Iterator<Item = usize>) -> Option<Run> {
+        let entries = Vec::from_iter(positions.map(|at| [self.suffix(2 * at), self.suffix(2 * at + 1)]));
+        encode(&self.key[self.key.len() - ID_LEN..], self.key_prefix(), self.value_prefix(), &entries)
+    }
+
+    /// Returns the pieces of the run between the sorted keys `borders`, each under its own last key.
+    pub fn cut(&self, borders: &[Bytes]) -> Vec<Run> {
+        let ends = borders.iter().map(|border| self.search(border).unwrap_or_else(|at| at));
+        let mut start = 0;
+        ends.chain([self.entry_count()])
+            .filter_map(|end| self.select(std::mem::replace(&mut start, end)..end))
+            .collect()
+    }
+
+    /// Returns the writes that delete the run, and store its entries singly, except those of the sorted `omitted_keys`.
+    pub fn dissolve(&self, omitted_keys: &[Bytes]) -> impl Iterator<Item = WriteOp> {
+        let values = concatenate((0..self.entry_count()).map(|at| [self.value_prefix(), self.suffix(2 * at + 1)]));
+        let entries = self.keys().zip(values).filter(|(key, _)| omitted_keys.binary_search(key).is_err());
+        entries
+            .map(|(key, value)| WriteOp::Put(Cf::Lock, key, value))
+            .chain([WriteOp::Delete(Cf::Lock, self.key.clone())])
+    }
+
+    /// Returns the writes that move all entries to the `data` column family, and delete the run.
+    pub fn unpack<'a>(&'a self, unpack: &'a wire::Unpack) -> impl Iterator<Item = WriteOp> {
+        let (positions, offset) = (0..self.entry_count(), unpack.offset as usize);
+        let prefix = self.value_prefix().get(offset..).unwrap_or_default();
+        let suffix_offset = offset.saturating_sub(self.value_prefix().len());
+        let keys = positions.clone().map(|at| [self.key_prefix(), self.suffix(2 * at), &unpack.key_suffix[..]]);
+        let values =
+            positions.map(move |at| [prefix, self.suffix(2 * at + 1).get(suffix_offset..).unwrap_or_default()]);
+        let puts = concatenate(keys).zip(concatenate(values)).map(|(key, value)| WriteOp::Put(Cf::Data, key, value));
+        puts.chain([WriteOp::Delete(Cf::Lock, self.key.clone())])
+    }
+}
+
+fn malformed() -> EngineError {
+    EngineError::Corrupt("a run does not decode".into())
+}
+
+/// Reads a u16, or 0 beyond the record's end.
+#[inline]
+fn number_at(record: &[u8], at: usize) -> usize {
+    record.get(at..at + 2).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]).into())
+}
+
+/// Joins the parts of each item. The results share one buffer.
+fn concatenate<'a, const N: usize>(items: impl Iterator<Item = [&'a [u8]; N]> + Clone) -> impl Iterator<Item = Bytes> {
+    let lengths = Vec::from_iter(items.clone().map(|parts| parts.iter().map(|part| part.len()).sum::<usize>()));
+    let mut buffer = Vec::with_capacity(lengths.iter().sum());
+    items.flatten().for_each(|part| buffer.extend_from_slice(part));
+    let mut buffer = Bytes::from(buffer);
+    lengths.into_iter().map(move |length| buffer.split_to(length))
+}
+
+/// Encodes a run from the key suffix and the value suffix of each entry. Returns `None` without entries.
+fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
+    let (key, suffixes) = ([key_prefix, entries.last()?[0], id].concat(), entries.as_flattened());
+    let bytes: usize = suffixes.iter().map(|suffix| 2 + suffix.len()).sum();
+    let (mut record, mut end) = (Vec::with_capacity(HEADER_LEN + key_prefix.len() + value_prefix.len() + bytes), 0);
+    record.push(TAG);
+    [key_prefix.len(), value_prefix.len(), entries.len()].into_iter().for_each(|n| record.put_u16_le(n as u16));
+    record.extend_from_slice(key_prefix);
+    record.extend_from_slice(value_prefix);
+    for suffix in suffixes {
+        end += suffix.len();
+        record.extend_from_slice(&(end as u16).to_le_bytes());
+    }
+    suffixes.iter().for_each(|suffix| record.extend_from_slice(suffix));
+    Run::parse(&key.into(), &record.into())
+}
+
+/// Packs as many of the first `entries` as fit into one run. Each is a key and the part of its value that follows
+/// `header`; the keys ascend strictly. Returns `None` if not even the first fits.
+pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
+    let (mut prefixes, mut bytes, mut count) = (*entries.first()?, HEADER_LEN + header.len(), 0);
+    for [key, value] in entries.iter().take(MAX_ENTRIES) {
+        let shorter = [common_prefix(prefixes[0], key), common_prefix(prefixes[1], value)];
+        bytes += OFFSETS_LEN + key.len() + value.len();
+        if bytes - count * (shorter[0].len() + shorter[1].len()) > MAX_BYTES {
+            break;
+        }
+        (prefixes, count) = (shorter, count + 1);
+    }
+    let suffixes = entries[..count].iter().map(|[key, value]| [&key[prefixes[0].len()..], &value[prefixes[1].len()..]]);
+    encode(&id, prefixes[0], &[header, prefixes[1]].concat(), &Vec::from_iter(suffixes))
+}
+
+#[inline]
+fn common_prefix<'a>(prefix: &'a [u8], other: &[u8]) -> &'a [u8] {
+    if other.starts_with(prefix) {
+        prefix
+    } else {
+        &prefix[..prefix.iter().zip(other).take_while(|(a, b)| a == b).count()]
+    }
+}

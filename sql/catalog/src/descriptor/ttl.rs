@@ -1,0 +1,50 @@
+//! The storage parameters of row-level TTL (time to live). The crate `ttl` acts on them. Pure logic, without I/O.
+
+use crate::{
+    TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
+};
+
+/// The time at which a row expires. It is stored as a bound expression, apart from the other parameters.
+pub const EXPIRATION_EXPRESSION: &str = "ttl_expiration_expression";
+/// The time from the end of a table's job to the start of the next.
+pub const JOB_INTERVAL: &str = "ttl_job_interval";
+/// The most rows that a job reads at a time.
+pub const SELECT_BATCH_SIZE: &str = "ttl_select_batch_size";
+/// The most rows that a job deletes in one transaction.
+pub const DELETE_BATCH_SIZE: &str = "ttl_delete_batch_size";
+/// The most rows that a job deletes in a second; 0 for no limit.
+pub const DELETE_RATE_LIMIT: &str = "ttl_delete_rate_limit";
+/// Whether the table's jobs are suspended.
+pub const PAUSE: &str = "ttl_pause";
+/// All parameters of row-level TTL.
+pub const PARAMETERS: [&str; 6] =
+    [EXPIRATION_EXPRESSION, JOB_INTERVAL, SELECT_BATCH_SIZE, DELETE_BATCH_SIZE, DELETE_RATE_LIMIT, PAUSE];
+
+/// Returns the SQL condition that holds for expired rows. No index can serve it, so a statement that also names keys
+/// finds its rows by those.
+pub fn expiry_condition(expression: &str) -> String {
+    format!("COALESCE(({expression}) OPERATOR(pg_catalog.<=) pg_catalog.now(), false)")
+}
+
+impl TableDescriptor {
+    /// Returns the table's own expiration expression. A partition without one has that of its nearest ancestor.
+    pub fn ttl_expression(&self) -> Option<&str> {
+        self.annotation(AnnotationKind::TtlExpression, WHOLE)
+    }
+
+    /// Returns the table as a restore brings it back: paused, so that the rows of an old backup stay. `None` if it has
+    /// neither an expression nor a [`PAUSE`] of its own, which would override that of an ancestor.
+    pub fn with_ttl_paused(&self) -> Option<TableDescriptor> {
+        let pairs = self.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
+        let (pauses, mut parameters): (Vec<String>, Vec<String>) =
+            pairs.partition(|pair| pair.split('=').next() == Some(PAUSE));
+        if pauses.is_empty() && self.ttl_expression().is_none() {
+            return None;
+        }
+        parameters.push(format!("{PAUSE}=true"));
+        let mut table = self.clone();
+        table.annotate_list(AnnotationKind::Parameters, WHOLE, &parameters);
+        Some(table)
+    }
+}

@@ -1,0 +1,239 @@
+//! Writes the rows of a large UPDATE or DELETE ahead, in batches whose run locks serve as their row locks.
+//!
+//! ```text
+//!   read batch n + 1, evaluate SET and the checks ─► wait for batch n ─► its rows, in input order ─► send batch n + 1
+//!                                                                         ├ written: index entries, events, RETURNING
+//!                                                                         └ others: lock, recheck and write
+//! ```
+//!
+//! The first rows of a statement take ordinary locks, so two large statements over the same rows queue there. After
+//! that, a statement may hold later rows of a batch while it waits for an earlier one.
+
+use std::{
+    collections::{BTreeMap, HashSet, VecDeque},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::error::SqlResult;
+use pg::{Operation, RowCheck, WriteKind};
+use planner::plan::{ModifyTable, OldRow, Plan, ResultTable, WriteCommand};
+use table::{
+    dead_rows::is_dead,
+    write::{RowBatch, RowBatchInFlight, RunWriter, target::Change},
+};
+
+use super::{ModifyTableCall, clause::WrittenRow, row::row_bytes};
+use crate::operator::row_buffer::{BATCH_ROWS, row_address};
+
+/// A statement writes ahead after this many times [`kv::Client::min_run_keys`] rows: if its commit follows, and in a
+/// block. There the threshold is higher, because stored locks outlast a rollback to a savepoint.
+const START_FACTORS: (usize, usize) = (2, 16);
+/// The bytes of rows in a batch: while their keys ascend, and otherwise. Unordered batches are larger because their
+/// runs overlap.
+const BATCH_BYTES: (usize, usize) = (4 << 20, 24 << 20);
+/// The bytes of index entries that all partitions together may hold in memory.
+const MAX_ENTRY_BYTES: usize = 64 << 20;
+
+/// An input row whose new version is computed.
+pub(super) struct PreparedRow {
+    table: Arc<ResultTable>,
+    /// For a delete, `row` is empty.
+    pub change: Change,
+    pub is_written: bool,
+}
+
+/// Consecutive input rows. `None` stands for a row that is left to the ordinary steps altogether.
+type PreparedRows = VecDeque<Option<PreparedRow>>;
+
+#[derive(Default)]
+pub(super) struct WriteAhead {
+    /// The first rows of the input buffer, for which the stores have answered.
+    pub current_rows: PreparedRows,
+    /// The remaining rows of the input buffer, and their unsent writes.
+    next_batch: (PreparedRows, RowBatch),
+    /// The writer of each table, by OID; `None` for a table that has declined.
+    writers: BTreeMap<u32, Option<RunWriter>>,
+}
+
+/// Returns whether nothing in the statement can notice that rows are computed and written early.
+fn is_eligible(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
+    let effects = node.effects;
+    let has_late_calls = node.returning.is_some() || node.view_checks.is_some() || effects.has_triggers;
+    Ok((node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?))
+        && matches!(node.old_row, OldRow::Stored { .. })
+        && !(effects.is_observed || (effects.is_volatile && has_late_calls))
+        && super::takes_no_locks(node, plan))
+}
+
+impl ModifyTableCall<'_, '_> {
+    /// Begins to write ahead if the statement has turned out to be large. The input buffer must be empty.
+    pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
+        let (node, txn) = (self.node, self.session.reader.main());
+        let Some(min_keys) = txn.client().min_run_keys() else { return Ok(()) };
+        // A stored lock also blocks FOR KEY SHARE, which an update of a parent should not do.
+        let is_parent =
+            || node.kind == WriteKind::Update && node.relation.tables().any(|table| !table.family.referrers.is_empty());
+        let is_large = |factor: usize| self.state.row_number >= (factor * min_keys) as u64;
+        let is_due = is_large(START_FACTORS.0)
+            && (txn.has_spilled()
+                || ((self.execution.state.writes.commit_follows || is_large(START_FACTORS.1)) && !is_parent()));
+        if is_due && self.state.is_only_write && !txn.is_speculating() && is_eligible(node, self.execution.plan)? {
+            self.state.write_ahead = Some(Box::default());
+            self.write_ahead().next_batch = self.prepare_batch();
+        }
+        Ok(())
+    }
+
+    /// Returns how many rows are read ahead for ordinary locks. Writing ahead can begin only after such a batch.
+    pub(super) fn lock_batch_rows(&self) -> usize {
+        let min_keys = self.session.reader.main().client().min_run_keys();
+        min_keys.map_or(BATCH_ROWS, |keys| BATCH_ROWS.min(START_FACTORS.0 * keys))
+    }
+
+    fn write_ahead(&mut self) -> &mut WriteAhead {
+        self.state.write_ahead.get_or_insert_default()
+    }
+
+    /// Writes the next batch, and reads the one after it meanwhile.
+    pub(super) fn advance_batch(&mut self) -> SqlResult<()> {
+        let ((mut rows, batch), txn) = (std::mem::take(&mut self.write_ahead().next_batch), self.session.reader.main());
+        if self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum::<usize>() > MAX_ENTRY_BYTES
+        {
+            self.finish_entries()?;
+        }
+        let pays = !batch.is_empty() && (txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys());
+        let batch_in_flight = if pays { Some(self.send_batch(batch)?) } else { None };
+        self.write_ahead().next_batch = self.prepare_batch();
+        let skipped_positions = match batch_in_flight {
+            Some(batch) => self.execution.wait(batch.skipped_positions(txn))?,
+            None => (0..rows.len()).collect(),
+        };
+        skipped_positions.into_iter().for_each(|at| rows[at].iter_mut().for_each(|row| row.is_written = false));
+        self.write_ahead().current_rows = rows;
+        Ok(())
+    }
+
+    fn send_batch(&mut self, batch: RowBatch) -> SqlResult<RowBatchInFlight> {
+        let txn = self.session.reader.main();
+        self.spill_buffer()?;
+        // From here on a conflict is resolved for its row, instead of by running the whole statement again.
+        self.state.is_optimistic = false;
+        self.execution.wait(async { batch.send(txn, txn.read_ts().await?).await })
+    }
+
+    /// Checks the rows that were written in the ordinary way, and sends them to the stores.
+    fn spill_buffer(&mut self) -> SqlResult<()> {
+        self.finish_updates()?;
+        self.verify_keys(self.state.is_optimistic)?;
+        self.execution.wait(self.session.spill())
+    }
+
+    /// Appends rows to the input buffer, and computes their writes. An error waits in the buffer for its turn.
+    fn prepare_batch(&mut self) -> (PreparedRows, RowBatch) {
+        let (input, mut rows, mut batch) = (&self.node.input, PreparedRows::new(), RowBatch::default());
+        let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
+        let (mut keys, mut bytes, mut limit) = (may_repeat.then(HashSet::new), 0, BATCH_BYTES.0);
+        while bytes < limit
+            && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
+        {
+            let row = match self.prepare_row(rows.len(), &mut batch, &mut keys) {
+                Ok(row) => row,
+                Err(error) => {
+                    self.state.rows.fail_last(error);
+                    break;
+                }
+            };
+            if let (Some(Some(last)), Some(row)) = (rows.back(), &row)
+                && row.change.old_key < last.change.old_key
+            {
+                limit = BATCH_BYTES.1;
+            }
+            bytes +=
+                input_bytes + row.as_ref().map_or(0, |row| row_bytes(&row.change.old) + row_bytes(&row.change.row));
+            rows.push_back(row);
+        }
+        self.state.rows.end_read_ahead(input, self.execution);
+        (rows, batch)
+    }
+
+    /// Computes the write of the current input row, and adds it to `batch` if it needs nothing but its run lock.
+    fn prepare_row(
+        &mut self,
+        position: usize,
+        batch: &mut RowBatch,
+        keys: &mut Option<HashSet<Bytes>>,
+    ) -> SqlResult<Option<PreparedRow>> {
+        let OldRow::Stored { row: identity, value, .. } = &self.node.old_row else { return Ok(None) };
+        let address = row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key));
+        let Some((oid, key)) = address.filter(|(_, key)| !is_dead(key)) else { return Ok(None) };
+        let (table, is_first) = (self.result_table(oid)?, keys.as_mut().is_none_or(|keys| keys.insert(key.clone())));
+        let old = self.stored_row(&table, &key, *value)?;
+        let may_write = is_first && self.run_writer(&table).is_some();
+        let Some(WriteCommand::Update(assignments)) = self.node.actions.first().map(|action| &action.command) else {
+            let is_written = may_write
+                && self.check_policy(RowCheck::BeforeDelete, &table, &old).is_ok()
+                && batch.push(position, &key, None);
+            return Ok(Some(PreparedRow { table, change: Change { old_key: key, old, row: Vec::new() }, is_written }));
+        };
+        let mut change = self.evaluate_set_list(&table, key, old, assignments)?;
+        // A row that fails a check, or leaves its partition, meets that again in the ordinary steps.
+        let new_value = if may_write { self.checked_value(&table, &mut change).ok().flatten() } else { None };
+        let is_written = new_value.is_some_and(|value| batch.push(position, &change.old_key, Some(&value)));
+        Ok(Some(PreparedRow { table, change, is_written }))
+    }
+
+    /// Completes and checks an updated row. Returns its stored value, unless one of its unique keys changes.
+    fn checked_value(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<Option<Bytes>> {
+        self.check_policy(RowCheck::BeforeUpdate, table, &change.old)?;
+        self.compute_generated(table, &mut change.row)?;
+        self.check_policy(RowCheck::Updated, table, &change.row)?;
+        table.target.check_row(&change.row, self.execution.runtime)?;
+        self.run_writer(table)
+            .filter(|writer| writer.keeps_keys(change))
+            .map(|writer| writer.encode_value(&change.row))
+            .transpose()
+    }
+
+    fn run_writer(&mut self, table: &ResultTable) -> Option<&mut RunWriter> {
+        let (reader, constraints) = (&self.session.reader, &self.session.constraints);
+        let new = || {
+            let txn = Some(reader.main()).filter(|main| std::ptr::eq(*main, reader.txn(table.table().storage_id)))?;
+            RunWriter::new(txn, Arc::clone(&table.target), &constraints.locking, &constraints.spill)
+        };
+        self.write_ahead().writers.entry(table.oid).or_insert_with(new).as_mut()
+    }
+
+    /// Runs the steps that follow the write of a row.
+    pub(super) fn complete_written_row(&mut self, PreparedRow { table, change, .. }: PreparedRow) -> SqlResult<()> {
+        let (runtime, backend, is_delete) =
+            (self.execution.runtime, self.execution.backend, self.node.kind == WriteKind::Delete);
+        let writer = self.run_writer(&table).expect("the table of a written row has a writer");
+        if is_delete {
+            writer.delete_entries(&change.old_key, &change.old, runtime)
+        } else {
+            writer.update_entries(&change, runtime)
+        }?;
+        if writer.is_full() {
+            self.spill_buffer()?;
+            self.run_writer(&table).map_or(Ok(()), |writer| backend.wait(writer.make_room())?)?;
+        }
+        let (operation, new, row) = match is_delete {
+            true => (Operation::Delete, None, WrittenRow::Old(&table, &change.old)),
+            false => (Operation::Update, Some(&change.row[..]), WrittenRow::Stored(&table, &change.row)),
+        };
+        self.count_written_row(&table, operation, 0)?;
+        self.queue_events(&table, operation, [Some(&change.old), new], false)?;
+        self.finish_row(row, operation)
+    }
+
+    /// Writes the index entries that are still waiting.
+    pub(super) fn finish_entries(&mut self) -> SqlResult<()> {
+        if self.state.write_ahead.is_none() || !self.session.reader.main().has_spilled() {
+            return Ok(());
+        }
+        self.spill_buffer()?;
+        let backend = self.execution.backend;
+        self.write_ahead().writers.values_mut().flatten().try_for_each(|writer| backend.wait(writer.finish())?)
+    }
+}

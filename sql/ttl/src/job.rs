@@ -1,0 +1,121 @@
+//! One pass over a table. A batch that cannot be deleted is halved until the rows at fault are found. Those are left
+//! for the next pass.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{
+    error::SqlResult,
+    types::{Datum, FormatSettings},
+};
+use futures::FutureExt;
+use gateway::{Gateway, thread};
+use kv::{Job, ScanOptions};
+use replication::subscription::state;
+use session::SqlNode;
+use table::{codec::TableCodec, expression::Expression};
+
+use crate::{
+    deletion::{self, Outcome, RowKey},
+    policy::Policy,
+};
+
+/// How often a page is repeated before the job fails.
+const MAX_RETRIES: u32 = 5;
+
+/// Deletes the table's expired rows. Ends early if the table is dropped, rewritten or paused, or loses its expression.
+pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &Policy) -> SqlResult<()> {
+    let (mut position, mut retries) = (Some(first.table.rows().start), 0);
+    while let Some(start) = position.clone() {
+        let policy = Policy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
+        let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
+        match process_page(node, job, &policy, start).await {
+            Ok(next) => (position, retries) = (next, 0),
+            Err(error) if retries == MAX_RETRIES => return Err(error),
+            Err(error) => {
+                retries += 1;
+                job.retry_after(error).await;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns why no row of the table may be deleted, if there is a reason.
+async fn refusal_reason(gateway: &Gateway, policy: &Policy) -> SqlResult<Option<&'static str>> {
+    // Either owner could have triggers that would run with the rights of the other.
+    if policy.owner != policy.expression_owner {
+        return Ok(Some("the partition and the table with the expiration expression have different owners"));
+    }
+    // A subscriber lags. It could delete a row whose life the publisher has extended, and would then skip that update.
+    let catalog = gateway.known_database(policy.database.id);
+    let subscriptions = Vec::from_iter(catalog.subscriptions().map(|(object, _)| object.id));
+    for id in subscriptions {
+        let txn = gateway.client().begin().await?;
+        let targets = state::tables(&txn, id).await?;
+        if catalog.upwards(policy.table.id).any(|table| targets.iter().any(|target| target.table == table.id)) {
+            return Ok(Some("the table belongs to a subscription"));
+        }
+    }
+    Ok(None)
+}
+
+/// Deletes the expired rows of the page at the key `start`. Returns where to go on; `None` at the end of the table.
+async fn process_page(node: &Arc<SqlNode>, job: &Job, policy: &Arc<Policy>, start: Bytes) -> SqlResult<Option<Bytes>> {
+    if let Some(reason) = refusal_reason(node.gateway(), policy).await? {
+        job.skip_after(reason);
+        return Ok(None);
+    }
+    let clock = &node.gateway().config().clock;
+    let scan = scan_page(Arc::clone(node.gateway()), Arc::clone(policy), start.clone());
+    let (keys, next) = job.batch(thread::drive(scan.boxed())).await?;
+    let mut batches = Vec::from_iter(keys.chunks(policy.delete_batch_size as usize).rev());
+    while let Some(batch) = batches.pop() {
+        let (began, deletion) = (clock.now(), deletion::run(Arc::clone(node), Arc::clone(policy), batch.to_vec()));
+        match job.batch(thread::drive(deletion.boxed())).await? {
+            Outcome::Deleted(rows) => {
+                job.advance(rows.into());
+                if let Some(pause) = (policy.time_per_row * rows).checked_sub(clock.now().since(began)) {
+                    clock.sleep(pause).await;
+                }
+            }
+            Outcome::PolicyChanged => return Ok(Some(start)),
+            Outcome::Failed(error) if batch.len() == 1 => job.skip_after(error),
+            Outcome::Failed(_) => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
+        }
+    }
+    Ok(next)
+}
+
+/// Reads the page at the key `start`. Returns the keys of its expired rows, and the start of the next page.
+async fn scan_page(
+    gateway: Arc<Gateway>,
+    policy: Arc<Policy>,
+    start: Bytes,
+) -> SqlResult<(Vec<RowKey>, Option<Bytes>)> {
+    let (table, txn, limit) = (&policy.table, gateway.client().begin().await?, policy.select_batch_size.into());
+    let mut range = table.rows();
+    range.start = start;
+    let mut scan = txn.scan(ScanOptions { range, limit, on_demand: true, ..ScanOptions::default() });
+    let rows = loop {
+        match scan.next_page().await? {
+            Some(page) if page.rows.is_empty() => {}
+            Some(page) => break page.rows,
+            None => return Ok((Vec::new(), None)),
+        }
+    };
+    // The expression may be deep or slow, so it needs a session's thread.
+    thread::enter().await?;
+    let catalog = gateway.known_database(policy.database.id);
+    let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
+    let settings = FormatSettings { now_us: gateway.now_us().cast_signed(), ..FormatSettings::default() };
+    let (codec, mut keys) = (TableCodec::new(table), Vec::new());
+    for (key, value) in &rows {
+        let row = codec.decode(key, value)?;
+        // If the expression fails for a row, its DELETE fails too, and reports the error.
+        if !matches!(condition.eval(&row, &settings), Ok(Datum::Bool(false))) {
+            keys.push(deletion::row_key(table, &codec, (key, value), &row, &settings)?);
+        }
+    }
+    Ok((keys, rows.last().map(|(key, _)| [&key[..], &[0]].concat().into())))
+}
