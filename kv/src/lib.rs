@@ -98,7 +98,7 @@ pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
-    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace,
+    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockOrder, LockPlace,
     LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, ReadBarrier, RegionRoute, ReinsertedKey,
     RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
     SubstituteSnapshot, Txn,

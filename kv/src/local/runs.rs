@@ -107,7 +107,7 @@ async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
     let request = PrewriteRequest { spill: 2, sorted: Some(Box::new(writes)), ..prewrite_request(txn.start_ts()) };
     let repeat = || call(&local, b"k", Body::Prewrite(request.clone()));
     txn.put(PRIMARY, "new").unwrap();
-    let part = txn.send_sorted(rows, txn.start_ts()).await.unwrap();
+    let part = txn.send_sorted(rows, txn.start_ts(), crate::LockOrder::Any).await.unwrap();
     assert_eq!(txn.finish_sorted(&part).await.unwrap().first_key(), None);
     assert!(matches!(repeat().await, kv_response::Body::Prewrite(response) if response.skipped.is_empty()));
     KEYS.into_iter().for_each(|key| txn.put(key, "new").unwrap());

@@ -59,21 +59,27 @@ pub fn write_sorted(
     (writes, rows): (&SortedWrites, &SortedRun),
     is_row_locked: &dyn Fn(&[u8], MutationKind) -> bool,
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
-    let (mut packer, mut skipped) = (RunPacker::new(request), Vec::new());
+    let (mut packer, mut skipped, mut unwritten) = (RunPacker::new(request), Vec::new(), 0);
     for (at, (key, write)) in (0..).zip(rows.rows()) {
         let SortedWrite { kind, value, .. } =
             SortedWrite::decode(write).ok_or_else(|| MvccError::corrupt(key, "a sorted write does not decode"))?;
-        let is_free = match reader.lock(key)? {
-            None => !is_row_locked(key, kind) && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?,
+        let lock = reader.lock(key)?;
+        let is_foreign = match &lock {
+            None => is_row_locked(key, kind),
             Some(lock) => match (&lock.spilled, lock.start_ts.0 == request.start_ts) {
                 // An earlier attempt of this request has written the lock.
                 (Some(spilled), true) if spilled.spill == request.spill => continue,
                 (Some(_), false) if !writes.running_txns.contains(&lock.start_ts.0) => {
                     return Ok((Batch::default(), prewrite_failed(key_error(Kind::Locked(lock.to_wire(key))))));
                 }
-                _ => false,
+                (_, is_own) => !is_own,
             },
         };
+        if is_foreign && writes.stops_at_lock {
+            unwritten = rows.rows().count() as u32 - at;
+            break;
+        }
+        let is_free = lock.is_none() && !is_foreign && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?;
         // Only a late request finds the primary free, and must not lock it again.
         if is_free && key != request.primary {
             packer.push(
@@ -86,7 +92,7 @@ pub fn write_sorted(
     }
     let mut batch = Batch::default();
     packer.finish(reader, &mut batch)?;
-    Ok((batch, PrewriteResponse { skipped, ..PrewriteResponse::default() }))
+    Ok((batch, PrewriteResponse { skipped, unwritten, ..PrewriteResponse::default() }))
 }
 
 /// Returns whether `key` has no version above `seen_ts`, and for an insert no value.

@@ -5,7 +5,7 @@ use std::{future::Future, pin::Pin, time::Duration};
 use catalog::{Table, error::SqlResult, table_locks::Mode, types::FormatSettings};
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
-    write::LoadWriter,
+    load::LoadWriter,
 };
 
 use crate::trigger::TriggerQueue;

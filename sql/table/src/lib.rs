@@ -7,6 +7,7 @@
 //! ```
 //!
 //! [`expression`] compiles the expressions that a table stores: defaults, checks, generated columns and index keys.
+//! [`load`] chooses how COPY and INSERT … SELECT write many rows.
 //! [`statistics`] samples tables for the planner. [`spill`] has the node's memory pool and temporary files, and
 //! [`memory`] enforces the process's memory limit.
 //!
@@ -18,6 +19,7 @@ pub mod counters;
 pub mod dead_rows;
 pub mod descriptor_cache;
 pub mod expression;
+pub mod load;
 pub mod memory;
 pub mod old_snapshot;
 pub mod read;

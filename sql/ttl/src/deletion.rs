@@ -75,11 +75,17 @@ pub(crate) fn row_key(
 /// Returns a condition that selects `rows` rows, and the type oids of its parameters: each row's [`RowKey`] in turn.
 fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize) -> (String, Vec<u32>) {
     let comparison = |at: &usize| {
-        let oid = table.columns[*at].column_type.pg_type.below_domains().oid();
+        let declared_type = table.columns[*at].column_type.pg_type;
+        let (base_type, oid) = (declared_type.below_domains(), declared_type.below_domains().oid());
         // The equality of an extension's type is in the extension's schema.
         let definer = pg::oids::definer_of_type(oid).and_then(|id| catalog.object(id));
         let schema = definer.filter(|object| object.extension.is_some()).map_or(PG_CATALOG, |object| &object.schema);
-        (format!("{} OPERATOR({}.=)", quoted(&table.columns[*at].name), quoted(schema)), oid)
+        // A domain over an enum has no equality of its own.
+        let cast = definer
+            .filter(|_| declared_type != base_type && !base_type.is_array())
+            .map(|object| format!("::{}.{}", quoted(&object.schema), quoted(&object.name)))
+            .unwrap_or_default();
+        (format!("{}{cast} OPERATOR({}.=)", quoted(&table.columns[*at].name), quoted(schema)), oid)
     };
     let (comparisons, types): (Vec<String>, Vec<u32>) = match has_hidden_key(table) {
         true => (vec!["ctid =".to_owned()], vec![pg::oid::TID]),

@@ -114,8 +114,8 @@ impl Database {
 /// Compares both ways on the table `t` of `schema`, for each script with its SQLSTATEs and its rival.
 async fn compare_with_rivals(schema: &str, cases: Vec<(String, &str, Option<&str>)>) {
     let (mut databases, mut faults) = (Vec::new(), Vec::new());
-    for run_keys in [2, ClientConfig::default().run_keys] {
-        let local = local_with(ClientConfig { run_keys, ..ClientConfig::default() });
+    for config in [ClientConfig { run_keys: 2, flush_keys: 20, ..ClientConfig::default() }, ClientConfig::default()] {
+        let local = local_with(config);
         let node = node(&local).await;
         let mut session = connect(&node);
         rows(&mut session, &format!("{SETUP}; {}", schema.replace("$COLUMNS", COLUMNS))).await.expect(schema);

@@ -17,7 +17,6 @@ pub mod bulk;
 pub mod conflict;
 pub mod expression_indexes;
 mod history_budget;
-pub mod load;
 pub mod loader;
 pub mod locking;
 pub mod order;
@@ -31,7 +30,6 @@ pub mod target;
 
 pub use batch::{InsertLocks, WriteOptions};
 pub use bulk::BulkWriter;
-pub use load::{LoadWriter, MIN_LOAD_ROWS};
 pub use locking::{ConflictCheck, Isolation, RowLocking};
 pub use pending_keys::{MAX_ROWS_WITH_PARENTS, PendingKeys};
 pub use row_ids::RowIds;

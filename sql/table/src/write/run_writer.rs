@@ -18,7 +18,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     types::Datum,
 };
-use kv::{SortedPart, SortedRun, SortedRunBuilder, SortedWrite, Txn};
+use kv::{LockOrder, SortedPart, SortedRun, SortedRunBuilder, SortedWrite, Txn};
 use proto::{Timestamp, wire::MutationKind};
 
 use super::{
@@ -75,12 +75,13 @@ impl RowBatch {
 
     /// Starts to write the rows, which were read at `seen_ts`.
     pub async fn send(self, txn: &Txn, seen_ts: Timestamp) -> SqlResult<RowBatchInFlight> {
-        Ok(RowBatchInFlight(txn.send_sorted(self.rows.sort()?, seen_ts).await?))
+        Ok(RowBatchInFlight(txn.send_sorted(self.rows.sort()?, seen_ts, LockOrder::Ascending).await?))
     }
 }
 
 impl RowBatchInFlight {
-    /// Returns the positions of the rows that were not written, because they are locked or have changed.
+    /// Returns the positions of the rows that were not written, because they have changed, are locked, or follow a row that
+    /// another transaction has locked.
     pub async fn skipped_positions(self, txn: &Txn) -> SqlResult<Vec<usize>> {
         Ok(writes_of(&txn.finish_sorted(&self.0).await?).map(|(_, write)| write.tag as usize).collect())
     }
@@ -95,6 +96,8 @@ fn writes_of(run: &SortedRun) -> impl Iterator<Item = (&[u8], SortedWrite<'_>)> 
 struct KeySorter {
     chunk: SortedRunBuilder,
     last_key: Vec<u8>,
+    /// The number of keys so far, sent or not.
+    key_count: usize,
     is_unordered: bool,
     /// Whether the keys may repeat. Each then ends with its write's tag, so that a sort keeps the later row's number.
     has_tagged_keys: bool,
@@ -106,6 +109,7 @@ impl KeySorter {
     fn push(&mut self, key: &[u8], write: SortedWrite<'_>) {
         self.is_unordered = self.is_unordered || *key < *self.last_key;
         key.clone_into(&mut self.last_key);
+        self.key_count += 1;
         if self.has_tagged_keys {
             self.last_key.extend_from_slice(&write.tag.to_be_bytes());
         }
@@ -123,6 +127,8 @@ pub struct RunWriter {
     sorters: Vec<KeySorter>,
     part_in_flight: Option<Arc<SortedPart>>,
     has_rows: bool,
+    /// Fewer keys than this go through the transaction's buffer, unless it has spilled anyway.
+    min_keys: usize,
     failed_row: Option<u64>,
     scratch: Vec<u8>,
 }
@@ -148,9 +154,16 @@ impl RunWriter {
             space: space.clone(),
             part_in_flight: None,
             has_rows: false,
+            min_keys: txn.client().large_txn_keys(),
             failed_row: None,
             scratch: Vec::new(),
         })
+    }
+
+    /// Lets even a few keys be sent. Stored locks are stronger than row locks and outlast a rollback to a savepoint,
+    /// which matters little if the transaction ends with this statement.
+    pub fn expect_commit(&mut self) {
+        self.min_keys = 0;
     }
 
     /// Adds a new row, with a number that no other row has. Fails as [`Target::check_row`] does. A duplicate key fails
@@ -288,7 +301,11 @@ impl RunWriter {
             true => (self.without_tags(&run)?, self.txn.read_ts().await?),
             false => (run, self.txn.client().timestamp().await?),
         };
-        self.part_in_flight = Some(self.txn.send_sorted(run, seen_ts).await?);
+        if !self.txn.has_spilled() && self.sorters.iter().map(|sorter| sorter.key_count).sum::<usize>() < self.min_keys
+        {
+            return self.write_all_with_locks(&run).await;
+        }
+        self.part_in_flight = Some(self.txn.send_sorted(run, seen_ts, LockOrder::Any).await?);
         Ok(())
     }
 
@@ -312,7 +329,11 @@ impl RunWriter {
     async fn finish_part(&mut self) -> SqlResult<()> {
         let Some(part) = self.part_in_flight.take() else { return Ok(()) };
         let skipped_rows = self.txn.finish_sorted(&part).await?;
-        let mut writes = Vec::from_iter(writes_of(&skipped_rows));
+        self.write_all_with_locks(&skipped_rows).await
+    }
+
+    async fn write_all_with_locks(&mut self, run: &SortedRun) -> SqlResult<()> {
+        let mut writes = Vec::from_iter(writes_of(run));
         writes.sort_by_key(|(_, write)| write.tag);
         for writes in writes.chunks(SKIPPED_KEYS_AT_ONCE) {
             self.write_with_locks(writes).await?;

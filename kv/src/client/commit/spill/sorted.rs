@@ -28,11 +28,26 @@ pub struct SortedPart {
     rows: SortedRun,
     seen_ts: Timestamp,
     generation: u64,
+    order: LockOrder,
     /// The writes that no store has taken: all of them until the part is written.
     skipped_rows: Mutex<SortedRun>,
 }
 
+/// Whether sorted writes may lock keys behind one that another transaction has locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockOrder {
+    /// They may, and their requests run in parallel.
+    Any,
+    /// All later keys are skipped. The caller can then wait for that key without a deadlock, if others lock in key order too.
+    Ascending,
+}
+
 impl Client {
+    /// Returns the number of written keys at which a transaction spills.
+    pub fn large_txn_keys(&self) -> usize {
+        self.inner.config.flush_keys
+    }
+
     /// Returns the number of keys from which a write uses run locks, or `None` while the cluster version has none.
     pub fn min_run_keys(&self) -> Option<usize> {
         self.inner.pd.known_cluster_version().allows(Feature::RunLocks).then_some(self.inner.config.run_keys)
@@ -46,7 +61,12 @@ impl Txn {
     /// A key is skipped if any transaction has locked or written it, this one included, or if it has a version above
     /// `seen_ts`. All are skipped if the transaction has written nothing before, because it needs a primary lock. The
     /// transaction must neither read nor write the keys before [`Txn::finish_sorted`].
-    pub async fn send_sorted(&self, rows: SortedRun, seen_ts: Timestamp) -> Result<Arc<SortedPart>, Error> {
+    pub async fn send_sorted(
+        &self,
+        rows: SortedRun,
+        seen_ts: Timestamp,
+        order: LockOrder,
+    ) -> Result<Arc<SortedPart>, Error> {
         self.spill().await?;
         let (_one, mut generation) = (self.inner.spill_mutex.lock().await, 0);
         self.write_to_buffer(|buffer| {
@@ -54,7 +74,7 @@ impl Txn {
             Ok(())
         })?;
         let skipped_rows = Mutex::new(rows.clone());
-        let part = Arc::new(SortedPart { rows, seen_ts, generation, skipped_rows });
+        let part = Arc::new(SortedPart { rows, seen_ts, generation, order, skipped_rows });
         let batch = self.state()?.spill_state.as_mut().map(|spilled| {
             spilled.locks_guard.add_keys(part.rows.rows().map(|(key, _)| key));
             spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
@@ -76,7 +96,10 @@ impl SpilledLocksGuard {
         let (mut requests, mut rest) = (Vec::new(), part.rows.clone());
         while rest.first_key().is_some() {
             let rows;
-            (rows, rest) = rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES);
+            (rows, rest) = match part.order {
+                LockOrder::Any => rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES),
+                LockOrder::Ascending => (rest, SortedRun::default()),
+            };
             requests.push(self.prewrite_rows(batch, part, rows, &skipped).boxed());
         }
         stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
@@ -84,7 +107,7 @@ impl SpilledLocksGuard {
         Ok(())
     }
 
-    /// Prewrites `rows` with one request for each region, and adds the skipped ones to `skipped`.
+    /// Prewrites `rows` with one request after the other, and adds the skipped ones to `skipped`.
     async fn prewrite_rows(
         &self,
         batch: &SpillBatch,
@@ -94,11 +117,17 @@ impl SpilledLocksGuard {
     ) -> Result<(), Error> {
         let client = &self.client;
         let (mut backoff, mut deadline, mut has_lost_reply) = (Backoff::ROUTING, client.deadline(), false);
-        let mut writes = SortedWrites { seen_ts: part.seen_ts.0, generation: part.generation, ..Default::default() };
+        let mut writes = SortedWrites {
+            seen_ts: part.seen_ts.0,
+            generation: part.generation,
+            stops_at_lock: part.order == LockOrder::Ascending,
+            ..Default::default()
+        };
         while let Some(first) = rows.first_key() {
             let route = client.locate(first, deadline).await?;
+            let end = &route.region.range.end;
             let (inside, rest) =
-                rows.split(|key, _| route.region.range.end.is_empty() || *key < route.region.range.end);
+                rows.split(|key, bytes| bytes <= MAX_REQUEST_BYTES && (end.is_empty() || *key < **end));
             let count = inside.rows().count();
             writes.rows = inside.bytes().clone();
             let request = PrewriteRequest { sorted: Some(Box::new(writes.clone())), ..self.prewrite_request(batch) };
@@ -115,7 +144,7 @@ impl SpilledLocksGuard {
             };
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 // A skipped key has no lock that would stop a late request from writing it behind the caller's back.
-                None if has_lost_reply && !response.skipped.is_empty() => {
+                None if has_lost_reply && (response.unwritten > 0 || !response.skipped.is_empty()) => {
                     return Err(Error::Conflict { key: Bytes::copy_from_slice(first) });
                 }
                 None => {
@@ -124,6 +153,11 @@ impl SpilledLocksGuard {
                     skipped_rows
                         .take(response.skipped.len())
                         .for_each(|(_, (key, write))| skipped.lock().push(key, write));
+                    if response.unwritten > 0 {
+                        let later_rows = rows.rows().skip(count.saturating_sub(response.unwritten as usize));
+                        later_rows.for_each(|(key, write)| skipped.lock().push(key, write));
+                        break;
+                    }
                     rows = rest;
                 }
                 Some(KeyErrorClass::Locked(lock)) => match client.lock_owner_status(&lock, None, deadline).await? {

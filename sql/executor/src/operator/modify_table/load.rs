@@ -16,7 +16,7 @@ use planner::plan::{ModifyTable, NodeKind, ResultTable};
 use table::{
     constraint::RowChange,
     counters::Counter,
-    write::{LoadWriter, MIN_LOAD_ROWS},
+    load::{LoadWriter, MIN_LOAD_ROWS},
 };
 
 use super::{ModifyTableCall, is_plain_insert, row::row_bytes};
@@ -121,8 +121,12 @@ impl ModifyTableCall<'_, '_> {
             let triggers = table.triggers(pg::Operation::Insert);
             let has_triggers = !triggers.before.is_empty() || !triggers.after.is_empty();
             if writer.is_none() && !has_triggers && !session.reader.is_unpublished(storage_id) {
-                writer =
-                    LoadWriter::runs(session.reader.txn(storage_id), Arc::clone(&table.target), &session.constraints);
+                writer = LoadWriter::runs(
+                    session.reader.txn(storage_id),
+                    Arc::clone(&table.target),
+                    &session.constraints,
+                    commit_follows,
+                );
             }
             load.writers.extend(writer.map(|writer| (oid, writer)));
         }

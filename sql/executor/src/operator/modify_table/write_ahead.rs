@@ -6,8 +6,8 @@
 //!                                                                         └ others: lock, recheck and write
 //! ```
 //!
-//! The first rows of a statement take ordinary locks, so two large statements over the same rows queue there. After
-//! that, a statement may hold later rows of a batch while it waits for an earlier one.
+//! The stores write a batch only up to the first row that another transaction has locked. So the statement holds no
+//! later row while it waits for that one.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -26,11 +26,10 @@ use table::{
 use super::{ModifyTableCall, clause::WrittenRow, row::row_bytes};
 use crate::operator::row_buffer::{BATCH_ROWS, row_address};
 
-/// A statement writes ahead after this many times [`kv::Client::min_run_keys`] rows: if its commit follows, and in a
-/// block. There the threshold is higher, because stored locks outlast a rollback to a savepoint.
-const START_FACTORS: (usize, usize) = (2, 16);
+/// A statement reads its rows in batches after this many times [`kv::Client::min_run_keys`] rows.
+const START_FACTOR: usize = 2;
 /// The bytes of rows in a batch: while their keys ascend, and otherwise. Unordered batches are larger because their
-/// runs overlap.
+/// runs overlap. So is a batch that has to show whether the transaction is large.
 const BATCH_BYTES: (usize, usize) = (4 << 20, 24 << 20);
 /// The bytes of index entries that all partitions together may hold in memory.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
@@ -70,14 +69,8 @@ impl ModifyTableCall<'_, '_> {
     /// Begins to write ahead if the statement has turned out to be large. The input buffer must be empty.
     pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
         let (node, txn) = (self.node, self.session.reader.main());
-        let Some(min_keys) = txn.client().min_run_keys() else { return Ok(()) };
-        // A stored lock also blocks FOR KEY SHARE, which an update of a parent should not do.
-        let is_parent =
-            || node.kind == WriteKind::Update && node.relation.tables().any(|table| !table.family.referrers.is_empty());
-        let is_large = |factor: usize| self.state.row_number >= (factor * min_keys) as u64;
-        let is_due = is_large(START_FACTORS.0)
-            && (txn.has_spilled()
-                || ((self.execution.state.writes.commit_follows || is_large(START_FACTORS.1)) && !is_parent()));
+        let is_due =
+            txn.client().min_run_keys().is_some_and(|keys| self.state.row_number >= (START_FACTOR * keys) as u64);
         if is_due && self.state.is_only_write && !txn.is_speculating() && is_eligible(node, self.execution.plan)? {
             self.state.write_ahead = Some(Box::default());
             self.write_ahead().next_batch = self.prepare_batch();
@@ -88,7 +81,7 @@ impl ModifyTableCall<'_, '_> {
     /// Returns how many rows are read ahead for ordinary locks. Writing ahead can begin only after such a batch.
     pub(super) fn lock_batch_rows(&self) -> usize {
         let min_keys = self.session.reader.main().client().min_run_keys();
-        min_keys.map_or(BATCH_ROWS, |keys| BATCH_ROWS.min(START_FACTORS.0 * keys))
+        min_keys.map_or(BATCH_ROWS, |keys| BATCH_ROWS.min(START_FACTOR * keys))
     }
 
     fn write_ahead(&mut self) -> &mut WriteAhead {
@@ -102,7 +95,7 @@ impl ModifyTableCall<'_, '_> {
         {
             self.finish_entries()?;
         }
-        let pays = !batch.is_empty() && (txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys());
+        let pays = !batch.is_empty() && self.should_send(&rows);
         let batch_in_flight = if pays { Some(self.send_batch(batch)?) } else { None };
         self.write_ahead().next_batch = self.prepare_batch();
         let skipped_positions = match batch_in_flight {
@@ -112,6 +105,26 @@ impl ModifyTableCall<'_, '_> {
         skipped_positions.into_iter().for_each(|at| rows[at].iter_mut().for_each(|row| row.is_written = false));
         self.write_ahead().current_rows = rows;
         Ok(())
+    }
+
+    /// Returns whether the transaction may store locks before it is large. They outlast a rollback to a savepoint, and
+    /// also block FOR KEY SHARE, which an update of a parent does not.
+    fn may_spill_early(&self) -> bool {
+        let is_parent = || self.node.relation.tables().any(|table| !table.family.referrers.is_empty());
+        self.session.reader.main().has_spilled()
+            || (self.execution.state.writes.commit_follows && !(self.node.kind == WriteKind::Update && is_parent()))
+    }
+
+    fn should_send(&self, rows: &PreparedRows) -> bool {
+        let txn = self.session.reader.main();
+        if self.may_spill_early() {
+            return txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys();
+        }
+        let entry_count = |PreparedRow { table, change, .. }: &PreparedRow| match self.node.kind {
+            WriteKind::Delete => table.target.indexes.len(),
+            _ => 2 * table.target.indexes.iter().filter(|index| index.is_affected(&change.old, &change.row)).count(),
+        };
+        rows.iter().flatten().map(|row| 1 + entry_count(row)).sum::<usize>() >= txn.client().large_txn_keys()
     }
 
     fn send_batch(&mut self, batch: RowBatch) -> SqlResult<RowBatchInFlight> {
@@ -133,7 +146,8 @@ impl ModifyTableCall<'_, '_> {
     fn prepare_batch(&mut self) -> (PreparedRows, RowBatch) {
         let (input, mut rows, mut batch) = (&self.node.input, PreparedRows::new(), RowBatch::default());
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
-        let (mut keys, mut bytes, mut limit) = (may_repeat.then(HashSet::new), 0, BATCH_BYTES.0);
+        let (mut keys, mut bytes) = (may_repeat.then(HashSet::new), 0);
+        let mut limit = if self.may_spill_early() { BATCH_BYTES.0 } else { BATCH_BYTES.1 };
         while bytes < limit
             && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
         {

@@ -37,7 +37,8 @@ use syntax::{
 use table::{
     constraint::{ConstraintEnforcer, EventQueue, RowChange},
     counters::Counter,
-    write::{ConflictCheck, LoadWriter, MIN_LOAD_ROWS, Target, WriteOptions},
+    load::{LoadWriter, MIN_LOAD_ROWS},
+    write::{ConflictCheck, Target, WriteOptions},
 };
 
 use self::{copy_insert::CopyInsert, copy_target::view_as_table};
@@ -214,7 +215,7 @@ impl CopyIn {
             let (table, txn, state) = (&self.target.table, access.txn().await?, access.constraint_state(LABEL)?);
             self.checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
-            writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state));
+            writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
         }
         if let Some(LoadWriter::Files(files)) = &writer {
             self.target = files.target().clone();
@@ -275,7 +276,7 @@ impl CopyIn {
                 };
                 access.guard().run(Box::pin(insert)).await?;
             }
-            _ => write_to_buffer(access, &self.target, rows, self.is_autocommit).await?,
+            _ => write_to_buffer(access, &self.target, rows).await?,
         }
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
@@ -539,18 +540,11 @@ fn at_line(error: SqlError, table: &Table, line: Option<u64>) -> SqlError {
     error.with_place(format!("COPY {}, line {line}", table.name))
 }
 
-async fn write_to_buffer(
-    access: &mut TransactionAccess<'_>,
-    target: &Target,
-    rows: &[Vec<Datum>],
-    single: bool,
-) -> SqlResult<()> {
+async fn write_to_buffer(access: &mut TransactionAccess<'_>, target: &Target, rows: &[Vec<Datum>]) -> SqlResult<()> {
     tracing::trace!(write_path = "copy");
     let txn = access.txn().await?;
     let locking = access.row_locking(LABEL)?;
-    // Outside of a transaction block, check for duplicate keys without locking them. The commit follows at once and
-    // detects conflicts.
-    let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
+    let conflict_check = ConflictCheck::Locked(&locking);
     let options =
         WriteOptions { conflict_check, settings: &access.view().timed_settings(), plant: access.gateway.plant() };
     access.guard().run(target.insert(&txn, rows, &Default::default(), options)).await

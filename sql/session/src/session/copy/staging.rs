@@ -25,11 +25,8 @@ use ddl::{PendingDdl, constraint::foreign_key};
 use gateway::{Gateway, table_locks::TableLockRequest};
 use table::{
     constraint::{ConstraintEnforcer, EventQueue},
-    write::{
-        BulkWriter, LoadWriter, Target,
-        load::{can_replace_storage, insert_all},
-        recorder::ChangeRecorder,
-    },
+    load::{LoadWriter, can_replace_storage, insert_all},
+    write::{BulkWriter, Target, recorder::ChangeRecorder},
 };
 
 use crate::session::TransactionAccess;

@@ -22,7 +22,7 @@ use gateway::thread;
 use pg::WriteKind;
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
-    write::LoadWriter,
+    load::LoadWriter,
 };
 
 use super::SessionHost;

@@ -17,8 +17,11 @@ use catalog::{
 use kv::{Client, ScanOptions, Txn};
 use proto::keyspace::{SQL_KEYSPACE, index_range};
 
-use super::{BulkWriter, ConflictCheck, RunWriter, Target, WriteOptions};
-use crate::{constraint::ConstraintState, expression::Evaluator};
+use crate::{
+    constraint::ConstraintState,
+    expression::Evaluator,
+    write::{BulkWriter, ConflictCheck, RunWriter, Target, WriteOptions},
+};
 
 /// The number of rows from which run locks, and a join for the foreign keys, pay off.
 pub const MIN_LOAD_ROWS: usize = 4096;
@@ -33,8 +36,12 @@ pub enum LoadWriter {
 
 impl LoadWriter {
     /// Creates a writer of runs, or returns `None` if [`RunWriter::new`] declines.
-    pub fn runs(txn: &Txn, target: Arc<Target>, state: &ConstraintState) -> Option<Self> {
-        RunWriter::new(txn, target, &state.locking, &state.spill).map(|writer| LoadWriter::Runs(Box::new(writer)))
+    pub fn runs(txn: &Txn, target: Arc<Target>, state: &ConstraintState, commit_follows: bool) -> Option<Self> {
+        let mut writer = RunWriter::new(txn, target, &state.locking, &state.spill)?;
+        if commit_follows {
+            writer.expect_commit();
+        }
+        Some(LoadWriter::Runs(Box::new(writer)))
     }
 
     /// Adds a row, with a number that no other row has. Fails as [`Target::check_row`] does, and with 23505 for a
@@ -89,7 +96,7 @@ pub async fn insert_all(
 ) -> SqlResult<()> {
     let (from, to, reader) = (Target::of(from), Target::of(to), txn.client().begin().await?);
     let options = WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: state.plant };
-    let (mut writer, mut row_number) = (LoadWriter::runs(txn, Arc::clone(&to), state), 0);
+    let (mut writer, mut row_number) = (LoadWriter::runs(txn, Arc::clone(&to), state, true), 0);
     let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
