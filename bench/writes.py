@@ -9,9 +9,11 @@ Fails when the tables differ from PostgreSQL's at the end, or a limit is missed.
 
 import argparse
 import collections
+import re
 import statistics
 import sys
 import time
+import urllib.request
 
 from bench import application
 from tests.harness import pgbench
@@ -27,13 +29,20 @@ CHECKSUMS = [
 ]
 
 
+def has_run_locks(system):
+    """Whether a node has locks to unpack. That takes little CPU while it gives way to other transactions."""
+    ports = [port for port, process in zip(system.http, system.processes) if process.poll() is None] if hasattr(system, "http") else []
+    pages = (urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics").read() for port in ports)
+    return any(re.search(rb"^flaredb_run_locks\S* [1-9]", page, re.M) for page in pages)
+
+
 def wait_until_idle(system, seconds=IDLE_DEADLINE_SECONDS, load_share=0):
     """Returns the time at which the servers became idle, apart from a steady load that takes `load_share` of one core."""
     deadline = time.monotonic() + seconds
     while (now := time.monotonic()) < deadline:
         before = system.cpu_seconds()
         time.sleep(IDLE_SECONDS)
-        if system.cpu_seconds() - before < (IDLE_SHARE + load_share) * IDLE_SECONDS:
+        if system.cpu_seconds() - before < (IDLE_SHARE + load_share) * IDLE_SECONDS and not has_run_locks(system):
             return now
     raise SystemExit(f"{system.name} is still busy after {seconds} s")
 

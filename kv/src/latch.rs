@@ -178,3 +178,28 @@ pub(crate) fn hash(key: &[u8]) -> u64 {
     let hash = words.iter().map(|word| u64::from_le_bytes(*word)).fold(0xcbf2_9ce4_8422_2325, mix);
     mix(hash, rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bulk_commands_wait_only_for_common_keys() {
+        let keys = |letters: &'static str| letters.as_bytes().chunks(1);
+        let mut latches = Latches::default();
+        assert!(latches.acquire(1, keys("c")));
+        assert!(!latches.acquire_bulk(2, Some(KeySet::new(keys("eac")))));
+        assert!(latches.acquire_bulk(3, Some(KeySet::new(keys("bd")))), "only the bounds overlap");
+        assert!(!latches.acquire_bulk(4, Some(KeySet::new(keys("eg")))), "the bounds touch");
+        assert!(!latches.acquire(5, keys("ab")));
+        assert!(latches.acquire(6, keys("f")));
+        assert!(!latches.acquire_bulk(7, None));
+        assert!(!latches.acquire(8, keys("z")));
+        assert_eq!(latches.release(1), [2]);
+        assert_eq!(latches.release(2), [4]);
+        assert_eq!(latches.release(3), [5]);
+        assert_eq!(latches.release(7), [8], "a command may give up waiting");
+        assert!([4, 5, 6, 8].into_iter().all(|id| latches.release(id).is_empty()));
+        assert!(latches.is_empty());
+    }
+}

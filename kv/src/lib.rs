@@ -32,7 +32,7 @@
 //!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
 //!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit
 //!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
-//! - **Run locks**: the locks of a large transaction are packed, thousands in one record, and each replica unpacks them
+//! - **Run locks**: the locks of a large transaction are packed, a thousand in one record, and each replica unpacks them
 //!   into versions ([`txn`], `runs.rs`). Sorted writes skip the buffer and the row locks too (`sorted_writes.rs`).
 //! - **Serializable transactions** record their reads ([`client`], `read_set.rs`). At COMMIT they take a timestamp from
 //!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes

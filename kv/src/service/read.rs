@@ -192,7 +192,16 @@ impl RequestContext<'_> {
                 true => lock.start_ts < safe_point,
                 false => primaries.contains(&lock.primary),
             }) {
-                Ok((locks, resume)) => FindLocksResponse { locks, resume_key: resume.unwrap_or_default(), error: None },
+                Ok((mut locks, resume)) => {
+                    // One lock of a large transaction leads to its neighbours in the same index.
+                    let index_of = |key: &[u8]| key.first_chunk::<{ proto::keyspace::PREFIX_LEN }>().copied();
+                    locks.dedup_by(|lock, previous| {
+                        lock.spilled
+                            && lock.start_ts == previous.start_ts
+                            && index_of(&lock.key).is_some_and(|index| Some(index) == index_of(&previous.key))
+                    });
+                    FindLocksResponse { locks, resume_key: resume.unwrap_or_default(), error: None }
+                }
                 Err(fault) => FindLocksResponse { error: Some(fault.into()), ..Default::default() },
             },
         ))

@@ -33,6 +33,8 @@ const MAX_LOCKS: usize = 1024;
 const MAX_VISITED: usize = 16_384;
 /// A resolve takes no further run once its runs have this many keys, or this many bytes.
 const UNPACK_SIZE: (usize, usize) = (8192, 512 << 10);
+/// The same number of keys for a resolve that gives way to other transactions, whose writes wait for its engine batch.
+const PACED_UNPACK_KEYS: usize = 512;
 
 impl RequestContext<'_> {
     /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `stage`.
@@ -98,6 +100,7 @@ impl RequestContext<'_> {
     pub(super) async fn add_keys_to_resolve(
         &self,
         request: &mut ResolveRequest,
+        is_paced: bool,
     ) -> Result<Result<Bytes, MvccError>, RegionError> {
         let (snapshot, start_ts) = (self.snapshot().await?, Timestamp(request.start_ts));
         let (reader, region) = (self.reader(&snapshot), &snapshot.region);
@@ -117,7 +120,7 @@ impl RequestContext<'_> {
             let later_runs = txn::runs::runs_of(&reader, start_ts, &range)
                 .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
             let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
-            while keys.len() < UNPACK_SIZE.0
+            while keys.len() < if is_paced { PACED_UNPACK_KEYS } else { UNPACK_SIZE.0 }
                 && bytes < UNPACK_SIZE.1
                 && let Some(run) = runs.next().transpose()?
             {

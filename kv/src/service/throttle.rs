@@ -16,12 +16,21 @@ const MAX_IN_FLIGHT: usize = 10_000;
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
 const LEAST_DELAY: Duration = Duration::from_millis(1);
 
+/// Background work is paced for this long after another transaction has committed.
+const PACING_WINDOW: Duration = Duration::from_millis(200);
+/// Paced work rests for this many times its duration.
+const REST_FACTOR: u32 = 4;
+/// The longest rest for each key of paced work, which keeps it above about 30,000 keys a second.
+const MAX_REST_PER_KEY: Duration = Duration::from_micros(25);
+
 /// A store's count of running requests, and its flow control.
 #[derive(Default)]
 pub(super) struct WriteThrottle {
     control: Mutex<FlowControl>,
     delayed_ms: AtomicU64,
     in_flight: AtomicUsize,
+    /// The store's highest commit timestamp when background work last looked, and when that was seen to rise.
+    last_commit: Mutex<(u64, Option<crate::Instant>)>,
 }
 
 /// A permit for one of the `MAX_IN_FLIGHT` concurrent requests.
@@ -50,6 +59,25 @@ impl Service {
 }
 
 impl RequestContext<'_> {
+    /// Returns whether transactions have lately committed on this store, after the one that has committed at `commit_ts`.
+    /// Never true for a rollback, whose `commit_ts` is zero.
+    pub(super) fn has_recent_commits(&self, commit_ts: u64) -> bool {
+        let (newest, now) = (self.inner.caches.max_commit_ts.load(Ordering::Relaxed), self.inner.clock.now());
+        let mut last_commit = self.inner.throttle.last_commit.lock();
+        if newest > last_commit.0.max(commit_ts) {
+            *last_commit = (newest, Some(now));
+        }
+        commit_ts > 0 && last_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
+    }
+
+    /// Leaves the store to other transactions, after work on `keys` keys that `began` then.
+    pub(super) async fn rest_after_background_work(&self, began: crate::Instant, keys: usize) {
+        let rest = (self.inner.clock.now().since(began) * REST_FACTOR).min(MAX_REST_PER_KEY * keys as u32);
+        if rest >= LEAST_DELAY {
+            self.inner.clock.sleep(rest).await;
+        }
+    }
+
     /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
     pub(super) async fn throttle(&self, bytes: usize) {
         let (inner, region) = (self.inner, self.target.region);

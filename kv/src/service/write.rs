@@ -266,13 +266,18 @@ impl RequestContext<'_> {
 
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
-        let resume_key = match self.add_keys_to_resolve(&mut request).await? {
+        let (began, is_paced) =
+            (self.inner.clock.now(), request.range.is_some() && self.has_recent_commits(request.commit_ts));
+        let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
         };
         let ends = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
+        if is_paced {
+            self.rest_after_background_work(began, request.keys.len()).await;
+        }
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 

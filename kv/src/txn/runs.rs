@@ -27,7 +27,7 @@ use crate::{
 const MAX_DEPTH: usize = 16;
 /// A lock with a longer value and history, in bytes, stays single. Its commit copies the value anyway.
 pub(super) const MAX_PAYLOAD_BYTES: usize = 2 << 10;
-/// A spill ends its batch once it dissolves this many runs, each of which may become thousands of records.
+/// A spill ends its batch once it dissolves this many runs, each of which may become a thousand records.
 pub(super) const MAX_DISSOLVED_RUNS: usize = MAX_DEPTH;
 /// Fewer locks than this make no run.
 const MIN_ENTRIES: usize = 2;
@@ -107,16 +107,14 @@ pub(crate) fn owner(run_key: &[u8]) -> Timestamp {
     Timestamp(run_key.last_chunk().map_or(0, |id| (u128::from_be_bytes(*id) >> 64) as u64))
 }
 
-/// Returns a transaction's runs that overlap `range`, by their first keys. Each is read when the iterator reaches it.
+/// Returns a transaction's runs that overlap `range`. Each is read when the iterator reaches it.
 pub(crate) fn runs_of<'a>(
     reader: &'a Reader<'_>,
     start_ts: Timestamp,
     range: &KeyRange,
 ) -> impl Iterator<Item = Result<Run, MvccError>> {
-    let mut own_runs =
-        Vec::from_iter(reader.runs().overlapping(&range.start, &range.end).filter(|run| owner(run.key) == start_ts));
-    own_runs.sort_unstable();
-    own_runs.into_iter().filter_map(|run| reader.run(run.key).transpose())
+    let own_runs = reader.runs().overlapping(&range.start, &range.end).filter(move |run| owner(run.key) == start_ts);
+    own_runs.filter_map(|run| reader.run(run.key).transpose())
 }
 
 /// Ends those runs of a transaction whose keys are all among the sorted `keys`: commits them at `commit_ts`, or rolls

@@ -25,6 +25,8 @@ const FILE_BYTES: u64 = 64 << 20;
 const PURGE_AT_BYTES: u64 = 512 << 20;
 /// Log batches of at least this many bytes are compressed. For smaller ones, compression costs more time than it saves.
 const COMPRESS_FROM_BYTES: u64 = 16 << 10;
+/// raft-engine passes its compression level to LZ4 as the acceleration: higher is faster. The store loop waits for it.
+const LZ4_ACCELERATION: usize = 8;
 
 /// Key of a region's hard state in raft-engine's per-region key-value space.
 const HARD_STATE: &[u8] = b"h";
@@ -78,6 +80,7 @@ impl FileLog {
             target_file_size: ReadableSize(FILE_BYTES),
             purge_threshold: ReadableSize(PURGE_AT_BYTES),
             batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
+            compression_level: Some(LZ4_ACCELERATION),
             // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced part.
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             ..Config::default()

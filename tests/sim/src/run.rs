@@ -398,7 +398,8 @@ fn run_link_faults(kind: Kind, world: &World, settings: &Settings, seed: u64) ->
 /// Runs a workload of SQL sessions on the usual cluster.
 #[cfg(feature = "sql")]
 fn run_sql_sessions<A: sql::SessionActions>(kind: Kind, world: &World, settings: &Settings) -> Report {
-    let gateways = Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
+    let application = if matches!(kind, Kind::LargeWrite) { Gateways::EarlyFlush } else { Gateways::Mixed };
+    let gateways = Nodes::cluster(world.clone(), NODES, settings.clone(), application);
     run_scenario(kind, world.clone(), gateways, sql::checked::<Sessions<A>>())
 }
 

@@ -217,6 +217,8 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_db_write_buffer_size(options.memtable_bytes * MEMTABLES_AT_MOST);
     db.set_max_background_jobs(options.background_jobs);
     db.set_bytes_per_sync(1 << 20);
+    // Otherwise one sync writes all of a large transaction at once, and the syncs of the Raft log wait behind it.
+    db.set_wal_bytes_per_sync(1 << 20);
     db.set_max_open_files(OPEN_FILES_AT_MOST);
     db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, log_message));
     db.set_stats_dump_period_sec(0);
@@ -436,7 +438,13 @@ impl Engine for RocksEngine {
             let values = CF_NAMES.iter().filter_map(|(cf, family)| Some((*family, value(*cf)?))).collect();
             super::Statistic { name, help, values }
         };
-        STATISTICS.into_iter().map(statistic).collect()
+        let values = vec![("lock", self.runs.with_index(|index| index.len() as u64))];
+        let runs = super::Statistic {
+            name: "run_locks",
+            help: "Records that each lock many keys of a large transaction.",
+            values,
+        };
+        STATISTICS.into_iter().map(statistic).chain([runs]).collect()
     }
 
     fn compaction_debt(&self) -> Result<u32, EngineError> {

@@ -9,14 +9,15 @@ use crate::engine::{Cursor, EngineError, Snapshot};
 pub struct RunLookup<'a> {
     snapshot: &'a dyn Snapshot,
     positions: Vec<LayerPosition<'a>>,
-    /// No run has an entry in `gap[0]..gap[1]`.
-    gap: [Vec<u8>; 2],
+    last_key: Vec<u8>,
 }
 
-/// The first run of a layer whose key lies above `from`.
+/// Where the last key lies in a layer.
 #[derive(Default)]
 struct LayerPosition<'a> {
-    from: Option<Vec<u8>>,
+    /// The layer has no entry from the last key up to this one.
+    gap_end: Vec<u8>,
+    /// The first run whose key lies above the last key, if it is known.
     bounds: Option<RunBounds<'a>>,
     run: Option<Run>,
 }
@@ -26,46 +27,40 @@ impl<'a> RunLookup<'a> {
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
         RunLookup {
             snapshot,
-            gap: Default::default(),
+            last_key: Vec::new(),
             positions: snapshot.runs().layers().iter().map(|_| LayerPosition::default()).collect(),
         }
     }
 
     /// Returns the run that has an entry for `key`, and the entry's position.
     pub fn find(&mut self, key: &[u8]) -> Result<Option<(&Run, usize)>, EngineError> {
-        let [gap_start, gap_end] = &mut self.gap;
-        if self.positions.is_empty() || (*key < **gap_end && **gap_start <= *key) {
+        if self.positions.is_empty() {
             return Ok(None);
         }
-        gap_end.clear();
-        let (mut next_key, mut scratch) = (vec![u8::MAX], Vec::new());
-        for (at, position) in self.positions.iter_mut().enumerate() {
-            if position.from.as_ref().is_none_or(|from| *key < **from)
-                || position.bounds.is_some_and(|run| **run.key <= *key)
-            {
-                position.bounds = self.snapshot.runs().layers()[at].above(key).next();
-                key.clone_into(position.from.get_or_insert_default());
-            }
-            let Some(bounds) = position.bounds else { continue };
-            let mut next_of_layer = if *key < **bounds.first { &bounds.first[..] } else { &bounds.key[..] };
-            if **bounds.first <= *key
-                && let Some(run) = read_cached(self.snapshot, bounds, &mut position.run)?
-            {
-                match run.search(key) {
-                    Ok(entry) => return Ok(Some((run, entry))),
-                    Err(entry) if entry < run.entry_count() => {
-                        run.key_into(entry, &mut scratch);
-                        next_of_layer = &scratch;
-                    }
-                    Err(_) => {}
-                }
-            }
-            if *next_of_layer < *next_key {
-                next_of_layer.clone_into(&mut next_key);
+        if *key < *self.last_key {
+            for position in &mut self.positions {
+                position.gap_end.clear();
+                position.bounds = None;
             }
         }
-        key.clone_into(gap_start);
-        *gap_end = next_key;
+        key.clone_into(&mut self.last_key);
+        for (at, LayerPosition { gap_end, bounds, run }) in self.positions.iter_mut().enumerate() {
+            if *key < **gap_end {
+                continue;
+            }
+            if bounds.is_none_or(|run| **run.key <= *key) {
+                *bounds = self.snapshot.runs().layers()[at].above(key).next();
+            }
+            match *bounds {
+                None => *gap_end = vec![u8::MAX],
+                Some(bounds) if *key < **bounds.first => bounds.first[..].clone_into(gap_end),
+                Some(bounds) => match read_cached(self.snapshot, bounds, run)?.map(|run| (run, run.search(key))) {
+                    Some((run, Ok(entry))) => return Ok(Some((run, entry))),
+                    Some((run, Err(entry))) if entry < run.entry_count() => run.key_into(entry, gap_end),
+                    _ => bounds.key[..].clone_into(gap_end),
+                },
+            }
+        }
         Ok(None)
     }
 }

@@ -60,6 +60,11 @@ impl RunIndex {
         self.0.is_none()
     }
 
+    /// The number of runs.
+    pub fn len(&self) -> usize {
+        self.layers().iter().map(|layer| layer.0.len()).sum()
+    }
+
     pub(super) fn layers(&self) -> &[Layer] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }

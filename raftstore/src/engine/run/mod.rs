@@ -35,7 +35,7 @@ const OFFSETS_LEN: usize = 4;
 /// Maximum bytes of a run's record.
 const MAX_BYTES: usize = u16::MAX as usize;
 /// Maximum number of entries, which bounds the engine batch that unpacks a run.
-const MAX_ENTRIES: usize = 4096;
+const MAX_ENTRIES: usize = 1024;
 
 /// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
 pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {

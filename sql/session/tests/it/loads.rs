@@ -3,7 +3,7 @@
 use catalog::error::{SqlResult, SqlState};
 use session::{LocalSession, Step};
 
-use super::support::{connect, local, node, rows};
+use super::support::{connect, local, local_with, node, rows};
 
 const PARENT: &str = "CREATE TABLE p (id bigint PRIMARY KEY); INSERT INTO p SELECT generate_series(0, 9)";
 
@@ -48,8 +48,15 @@ async fn the_earliest_orphan_fails_the_whole_load() {
 
 #[tokio::test]
 async fn copy_in_a_block_locks_parents_and_names_the_line_of_a_duplicate() {
-    let local = local();
-    let node = node(&local).await;
+    for (flush_keys, is_sorted) in [(4000, true), (48_000, false)] {
+        let local = local_with(kv::ClientConfig { flush_keys, ..kv::ClientConfig::default() });
+        Box::pin(check_copy_in_a_block(&local)).await;
+        assert_eq!(local.sorted_requests() > 0, is_sorted);
+    }
+}
+
+async fn check_copy_in_a_block(local: &kv::local::LocalKv) {
+    let node = node(local).await;
     let (session, other) = (&mut connect(&node), &mut connect(&node));
     run(session, PARENT).await;
     run(session, "CREATE TABLE c (id serial PRIMARY KEY, u int UNIQUE, p int REFERENCES p)").await;
@@ -90,4 +97,18 @@ async fn partitions_with_and_without_a_writer_get_their_rows_and_leave_no_gap() 
     assert_eq!(run(session, script).await, "17000 17000 17001");
     let error = rows(session, "INSERT INTO c (p) SELECT g / 500 FROM generate_series(1, 5000) g").await.unwrap_err();
     assert_eq!(error.sqlstate, SqlState::FOREIGN_KEY_VIOLATION);
+}
+
+#[tokio::test]
+async fn a_small_load_leaves_no_lock_after_a_rollback_to_a_savepoint() {
+    let local = local();
+    let node = node(&local).await;
+    let (session, other) = (&mut connect(&node), &mut connect(&node));
+    run(session, PARENT).await;
+    run(session, "BEGIN; SAVEPOINT s; INSERT INTO p SELECT generate_series(10, 4200)").await;
+    copy(session, "COPY p FROM STDIN", String::from_iter((5000..9200).map(|id| format!("{id}\n")))).await.unwrap();
+    run(session, "ROLLBACK TO s").await;
+    assert_eq!(local.sorted_requests(), 0);
+    run(other, "SET lock_timeout = '5s'; INSERT INTO p VALUES (10), (4000), (5000), (9000)").await;
+    assert_eq!(run(session, "COMMIT; SELECT count(*)::text FROM p").await, "14");
 }

@@ -201,6 +201,7 @@ async fn foreign_keys() {
         ("UPDATE c SET t = t - 31", "23503"),
         ("BEGIN; UPDATE c SET t = 1 WHERE id = 5; SAVEPOINT a; DELETE FROM t; ROLLBACK TO a; COMMIT", ""),
         ("BEGIN; INSERT INTO c VALUES (31, 50); DELETE FROM t; COMMIT", ""),
+        ("BEGIN; INSERT INTO c VALUES (31, 50); DELETE FROM t; INSERT INTO c VALUES (31, 50); COMMIT", "23503"),
     ];
     compare(schema, &[&cases]).await;
 }
@@ -257,4 +258,27 @@ async fn a_second_session_at_repeatable_read() {
 #[tokio::test]
 async fn a_second_session_at_serializable() {
     compare_beside_second_session("BEGIN ISOLATION LEVEL SERIALIZABLE", "40001").await;
+}
+
+#[tokio::test]
+async fn a_waiting_update_holds_no_later_row() {
+    let local = local_with(ClientConfig { run_keys: 2, ..ClientConfig::default() });
+    let node = node(&local).await;
+    let (mut session, mut other) = (connect(&node), connect(&node));
+    run_without_error(&mut session, &format!("{SETUP}; CREATE TABLE t ({COLUMNS}, PRIMARY KEY (id)); {FILL}")).await;
+    run_without_error(&mut other, "BEGIN; SELECT 1 FROM t WHERE id = 30 FOR UPDATE").await;
+    let requests = local.sorted_requests();
+    let lock_later_row = async {
+        let mut ticks = 0..1000;
+        while local.sorted_requests() == requests {
+            ticks.next().expect("the update sends sorted writes");
+            local.clock.sleep(Duration::from_millis(10)).await;
+        }
+        local.clock.sleep(Duration::from_millis(100)).await;
+        run_without_error(&mut other, "UPDATE t SET v = 500 WHERE id = 50; COMMIT").await;
+    };
+    let update = run_without_error(&mut session, "UPDATE t SET v = v + 1");
+    let (lines, ()) = Box::pin(futures::future::join(update, lock_later_row)).await;
+    assert_eq!(lines, ["UPDATE 60"]);
+    assert_eq!(rows(&mut session, "SELECT v::text FROM t WHERE id = 50").await.unwrap().concat(), ["501"]);
 }

@@ -27,6 +27,8 @@ use crate::{
 
 /// Maximum number of events in one batch.
 const BATCH_EVENTS: usize = 4096;
+/// The same in a large transaction. A cascade sorts and sends the index entries of each batch, and their runs overlap.
+const LARGE_BATCH_EVENTS: usize = 32_768;
 /// A batch of up to this many checks and actions runs in queue order. In a larger one, the events of each constraint
 /// are grouped to save requests, as far as that keeps the outcome.
 const ORDERED_EVENTS: usize = 32;
@@ -341,7 +343,8 @@ impl ConstraintEnforcer<'_> {
     /// still take for the batch.
     fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
         let (mut batch, mut trigger) = (Vec::new(), None);
-        while batch.len() < BATCH_EVENTS
+        let limit = if self.reader.main().has_spilled() { LARGE_BATCH_EVENTS } else { BATCH_EVENTS };
+        while batch.len() < limit
             && trigger.is_none()
             && let Some(record) = queue.records.get(queue.position)?
         {

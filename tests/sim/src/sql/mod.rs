@@ -64,6 +64,8 @@ const IMPATIENT: Duration = Duration::from_millis(800);
 /// How long the KV client tries to learn the outcome of a commit that has exceeded the short timeout `IMPATIENT`.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
+/// The number of keys from which a block sends sorted writes, with [`Gateways::EarlyFlush`].
+const EARLY_FLUSH_KEYS: usize = 32;
 /// The working memory for a node's sorts, joins and aggregates, in bytes. It is so small that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
 /// The table ids used in random region split keys. The range covers the tables that a run is likely to create.
@@ -89,6 +91,8 @@ pub fn row_key(table: u32, id: i64) -> Bytes {
 pub enum Gateways {
     /// At each boot, a node has a 50 % chance that its KV client uses a short timeout.
     Mixed,
+    /// Like `Mixed`. A node also has a 50 % chance that a few dozen keys make its transactions large.
+    EarlyFlush,
     /// All kv clients have the default timeouts.
     Patient,
     /// All kv clients have the default timeouts, and the nodes are labelled with the zones in [`ZONES`].
@@ -101,8 +105,11 @@ impl Application for Gateways {
     type Client = SqlClient;
 
     fn client_config(&self, rng: &mut dyn RngCore) -> kv::ClientConfig {
-        let patient = kv::ClientConfig::default();
-        match *self == Gateways::Mixed && rng.random_bool(0.5) {
+        let mut patient = kv::ClientConfig::default();
+        if *self == Gateways::EarlyFlush && rng.random_bool(0.5) {
+            patient.flush_keys = EARLY_FLUSH_KEYS;
+        }
+        match matches!(self, Gateways::Mixed | Gateways::EarlyFlush) && rng.random_bool(0.5) {
             true => kv::ClientConfig { operation_timeout: IMPATIENT, outcome_grace: IMPATIENT_GRACE, ..patient },
             false => patient,
         }

@@ -71,18 +71,20 @@ async fn rows_expire_under_every_kind_of_key() {
         CREATE TABLE a (k int, e timestamptz) {with};
         CREATE TABLE b (k int PRIMARY KEY WITH (hash_shards = 4), e timestamptz) {with};
         CREATE TABLE c (k int, e timestamptz, t citext DEFAULT 'It''s', PRIMARY KEY (t, k)) {with};
+        CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN temper AS mood;
+        CREATE TABLE m (k int, e timestamptz, t temper DEFAULT 'calm', PRIMARY KEY (t, k)) {with};
         CREATE TABLE p (k int PRIMARY KEY, e timestamptz) PARTITION BY RANGE (k) {with};
         ALTER TABLE p SET (ttl_expiration_expression = $$p.e + interval '1 min'$$);
         CREATE TABLE paused PARTITION OF p FOR VALUES FROM (100) TO (200) WITH (ttl_pause);
         CREATE TABLE d PARTITION OF p DEFAULT; INSERT INTO p VALUES (100, '2000-01-01')"
     );
     rows(&client, &setup).await;
-    for table in ["a", "b", "c", "d"] {
+    for table in ["a", "b", "c", "d", "m"] {
         let expiry = "now() + interval '1 day' * CASE k WHEN 7 THEN 1 WHEN 9 THEN NULL ELSE -1 END";
         rows(&client, &format!("INSERT INTO {table} SELECT k, {expiry} FROM generate_series(1, 20) k")).await;
         wait_for(&client, &format!("SELECT array_agg(k ORDER BY k) FROM {table}"), "{7,9}").await;
     }
-    wait_for(&client, &format!("SELECT sum(done) FROM {JOBS}"), "72").await;
+    wait_for(&client, &format!("SELECT sum(done) FROM {JOBS}"), "90").await;
     assert_eq!(rows(&client, "SELECT k FROM paused").await, "100");
 }
 

@@ -116,7 +116,9 @@ impl SpilledLocksGuard {
         skipped: &Mutex<SortedRunBuilder>,
     ) -> Result<(), Error> {
         let client = &self.client;
-        let (mut backoff, mut deadline, mut has_lost_reply) = (Backoff::ROUTING, client.deadline(), false);
+        let (mut backoff, mut deadline) = (Backoff::ROUTING, client.deadline());
+        // The highest key of the requests whose replies were lost.
+        let mut max_lost_key = Vec::new();
         let mut writes = SortedWrites {
             seen_ts: part.seen_ts.0,
             generation: part.generation,
@@ -134,7 +136,9 @@ impl SpilledLocksGuard {
             let timeout = write_timeout(count, backoff.attempt_timeout());
 
             let attempt = client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
-            has_lost_reply |= matches!(attempt, AttemptOutcome::Lost(_));
+            if let AttemptOutcome::Lost(_) = attempt {
+                max_lost_key = max_lost_key.max(inside.last_key().unwrap_or_default().to_vec());
+            }
             if count >= MANY_KEYS {
                 deadline = client.renew_deadline(deadline, &attempt, &backoff);
             }
@@ -144,7 +148,7 @@ impl SpilledLocksGuard {
             };
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 // A skipped key has no lock that would stop a late request from writing it behind the caller's back.
-                None if has_lost_reply && (response.unwritten > 0 || !response.skipped.is_empty()) => {
+                None if *first <= *max_lost_key && (response.unwritten > 0 || !response.skipped.is_empty()) => {
                     return Err(Error::Conflict { key: Bytes::copy_from_slice(first) });
                 }
                 None => {

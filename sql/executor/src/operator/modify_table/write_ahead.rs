@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The stores write a batch only up to the first row that another transaction has locked. So the statement holds no
-//! later row while it waits for that one.
+//! later row while it waits for that one. A row that is left out for another reason, such as a newer version, is
+//! locked after the later rows of its batch.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},

@@ -1,7 +1,7 @@
 //! Finds children: the rows that reference a key. One request per region finds the children of many keys.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeSet, HashSet, VecDeque},
     sync::Arc,
 };
 
@@ -68,7 +68,7 @@ pub(super) struct ChildScan<'a> {
     key: &'a ForeignKeyDescriptor,
     encodings: Vec<crate::codec::key::KeyColumn>,
     /// The referenced keys to search for, encoded by [`encode_lookup_key`].
-    lookup_keys: BTreeSet<Bytes>,
+    lookup_keys: HashSet<Bytes>,
     /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
     /// Whether the scanned index starts with all columns of the foreign key, so that the scan returns only referencing
@@ -215,12 +215,14 @@ impl ConstraintEnforcer<'_> {
             Some(place) => target.indexes[place].prefix_of(values),
             None => primary.key_of(&values),
         };
-        let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::new());
+        let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::<KeyRange>::new());
         for values in child_keys {
             match prefix_of(project_columns(values, &places)) {
-                Ok(start) if starts.insert(start.clone()) => {
-                    spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
-                }
+                // The spans of consecutive integers touch, and are read as one.
+                Ok(start) if starts.insert(start.clone()) => match spans.back_mut().filter(|last| last.end == start) {
+                    Some(last) => last.end = prefix_end(&start),
+                    None => spans.push_back(KeyRange::new(start.clone(), prefix_end(&start))),
+                },
                 // A key that is too long cannot exist, so it has no children.
                 Err(error) if error.sqlstate != SqlState::PROGRAM_LIMIT_EXCEEDED => return Err(error),
                 _ => {}
