@@ -108,8 +108,8 @@ pub(crate) fn owner(run_key: &[u8]) -> Timestamp {
 }
 
 /// Returns a transaction's runs that overlap `range`. Each is read when the iterator reaches it.
-pub(crate) fn runs_of<'a>(
-    reader: &'a Reader<'_>,
+pub(crate) fn runs_of(
+    reader: &Reader<'_>,
     start_ts: Timestamp,
     range: &KeyRange,
 ) -> impl Iterator<Item = Result<Run, MvccError>> {
