@@ -5,13 +5,16 @@
 //! snapshot. Well before either happens, each write is delayed by a time proportional to its bytes and to the square of
 //! the backlog. Small writes have their own queue and ignore follower lag, so one slow store does not slow short
 //! transactions.
+//!
+//! *Pacing* protects the latency of short transactions. While they commit, a large transaction's work comes in small
+//! pieces, and the store rests after each for a multiple of its duration. The rests of parallel requests add up.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use proto::{LogIndex, RegionId};
+use proto::{LogIndex, RegionId, Timestamp};
 use raftstore::Instant;
 
 /// A write with at least this many bytes counts as large.
@@ -26,6 +29,29 @@ const MAX_DELAY: Duration = Duration::from_millis(500);
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
 /// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_REGIONS: usize = 1024;
+/// Bulk work is paced for this long after another transaction has committed.
+const PACING_WINDOW: Duration = Duration::from_millis(200);
+
+/// Work of a large transaction that gives way to short ones.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BulkWork {
+    /// Storing locks. A client waits for it.
+    Spill,
+    /// Turning locks into versions after the commit.
+    Resolve,
+}
+
+impl BulkWork {
+    /// Returns the rest after this work on `keys` keys, which took `duration`. The limit for each key keeps a slow
+    /// network from starving the work: rests alone never hold it below 250,000 and 50,000 keys a second.
+    fn rest(self, duration: Duration, keys: usize) -> Duration {
+        let (factor, max_per_key) = match self {
+            BulkWork::Spill => (1, Duration::from_micros(4)),
+            BulkWork::Resolve => (3, Duration::from_micros(20)),
+        };
+        (duration * factor).min(max_per_key * keys as u32)
+    }
+}
 
 /// How far a region's log is replicated, as its leader knows.
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +72,28 @@ pub(crate) struct FlowControl {
     /// For each region, the large writes that a follower may still lack. Each entry has the commit index at the time of
     /// the write, and the write's size in bytes.
     unreplicated_writes: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
+    /// The store's highest commit timestamp when bulk work last looked, and when that was seen to rise.
+    last_commit: (Timestamp, Option<Instant>),
+    /// The time at which the latest rest after bulk work ends.
+    rest_ends_at: Instant,
 }
 
 impl FlowControl {
+    /// Returns whether the bulk work of a transaction must be paced. `newest_commit` is the store's highest commit
+    /// timestamp. Commits up to `own_ts`, the transaction's start or commit timestamp, do not count.
+    pub(crate) fn is_paced(&mut self, now: Instant, newest_commit: Timestamp, own_ts: Timestamp) -> bool {
+        if newest_commit > self.last_commit.0.max(own_ts) {
+            self.last_commit = (newest_commit, Some(now));
+        }
+        self.last_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
+    }
+
+    /// Returns how long to rest after paced `work` on `keys` keys, which took `duration`.
+    pub(crate) fn rest_after(&mut self, now: Instant, work: BulkWork, duration: Duration, keys: usize) -> Duration {
+        self.rest_ends_at = (self.rest_ends_at.max(now) + work.rest(duration, keys)).min(now + MAX_DELAY);
+        self.rest_ends_at.since(now)
+    }
+
     /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
     pub(crate) fn delay_small(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
         charge(&mut self.small_paid_at, now, bytes, f64::from(compaction_debt) / 100.0)
@@ -127,6 +172,24 @@ mod tests {
         assert!(control.unreplicated_writes[&REGION].len() < 70);
         assert_eq!(control.delay_small(at(199), 1000, 0), Duration::ZERO);
         assert_eq!(control.delay_large(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
+    }
+
+    #[test]
+    fn bulk_work_is_paced_only_while_later_transactions_commit() {
+        let (mut control, at) = (FlowControl::default(), |ms| Instant(Duration::from_millis(ms)));
+        let mut is_paced = |ms, newest_commit| control.is_paced(at(ms), Timestamp(newest_commit), Timestamp(10));
+        let answers = [(0, 9), (1, 10), (2, 11), (150, 11), (300, 11), (301, 12)].map(|(ms, ts)| is_paced(ms, ts));
+        assert_eq!(answers, [false, false, true, true, false, true]);
+    }
+
+    #[test]
+    fn the_rests_of_parallel_requests_add_up_and_are_bounded() {
+        let (mut control, now, duration) = (FlowControl::default(), Instant::default(), Duration::from_millis(1));
+        let mut rest = |duration, keys| control.rest_after(now, BulkWork::Resolve, duration, keys);
+        let first = rest(duration, 1000);
+        assert!(first > duration && rest(duration, 1000) == 2 * first);
+        assert!(rest(1000 * duration, 10) < 2 * first + duration, "a slow network starves the work");
+        assert_eq!(rest(1000 * duration, 1_000_000), MAX_DELAY);
     }
 
     #[test]

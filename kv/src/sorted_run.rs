@@ -63,7 +63,12 @@ impl SortedRun {
 
     /// The first key; `None` for an empty run.
     pub fn first_key(&self) -> Option<&[u8]> {
-        self.rows().next().map(|(key, _)| key)
+        SortedRun::peek_first_key(&self.0)
+    }
+
+    /// Returns the first key of an encoded run, without validating the rest.
+    pub fn peek_first_key(packed: &[u8]) -> Option<&[u8]> {
+        rows(packed).next().map(|(key, _)| key)
     }
 
     /// The last key, found by a walk over all rows.

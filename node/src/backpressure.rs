@@ -4,16 +4,18 @@
 //! while the load goes on. From one and a half times that size, counting the writes in flight, a write waits for the
 //! split. That leaves room below three times the size for the memtables, which no estimate includes.
 //!
+//! PD also hears of a load that appends. It cuts the region ahead of such a load, and moves the new part while it is small.
+//!
 //! A write waits for at most half of its timeout, and is then served. So a region that cannot be split slows a load,
 //! but never fails it. Small writes, commits and rollbacks do not wait.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use kv::Clock;
+use kv::{Clock, SortedRun};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::{
-    RegionId,
+    Region, RegionId,
     wire::{KvRequest, RequestHeader, kv_request::Body},
 };
 use raftstore::{StoreHandle, engine::Engine};
@@ -60,16 +62,14 @@ impl Backpressure {
 
     /// Waits until `request` may be served, and takes the wait off its timeout. Returns a permit for a bulk write.
     pub async fn admit(&self, clock: &dyn Clock, request: &mut KvRequest) -> Option<WritePermit<'_>> {
-        let bytes = match request.body.as_ref()? {
-            Body::Load(load) => load.run.len(),
-            Body::Prewrite(write) if write.spill > 0 || write.mutations.len() >= BULK_KEYS => write.encoded_len(),
-            _ => return None,
-        } as u64;
+        let (first_key, bytes) = bulk_write(request.body.as_ref()?)?;
         let header = request.header.as_mut().filter(|_| bytes >= BULK_BYTES)?;
-        let (region, start) = (RegionId(header.region_id), clock.now());
+        let (region, size) = self.region_and_bytes(header)?;
+        self.sizes.note_bulk_write(&*self.engine, (&region, size), first_key, clock.now()).ok()?;
+        let (region, start) = (region.id, clock.now());
         let wait_max_ms = WAIT_MAX_MS.min(header.deadline_ms / 2);
         loop {
-            let (size, wait_ms) = (self.region_bytes(header)?, clock.now().since(start).as_millis() as u64);
+            let (size, wait_ms) = (self.region_and_bytes(header)?.1, clock.now().since(start).as_millis() as u64);
             {
                 let mut in_flight = self.bytes_in_flight.lock();
                 let size = size + in_flight.get(&region).unwrap_or(&0);
@@ -83,13 +83,28 @@ impl Backpressure {
         }
     }
 
-    /// Returns the size of a request's region. Returns `None` if the request is misrouted, as it is after the split.
-    fn region_bytes(&self, header: &RequestHeader) -> Option<u64> {
+    /// Returns a request's region and its size. Returns `None` if the request is misrouted, as it is after the split.
+    fn region_and_bytes(&self, header: &RequestHeader) -> Option<(Arc<Region>, u64)> {
         let view = self.store.status(RegionId(header.region_id))?.view;
         let is_led_elsewhere = view.leader.is_some_and(|leader| leader.id != view.peer.id);
         if is_led_elsewhere || view.region.epoch.version != header.epoch?.version {
             return None;
         }
-        self.sizes.current_bytes(&*self.engine, &view.region).ok()
+        Some((view.region.clone(), self.sizes.current_bytes(&*self.engine, &view.region).ok()?))
     }
+}
+
+/// Returns the first key and the bytes of a request that writes many keys.
+fn bulk_write(body: &Body) -> Option<(&[u8], u64)> {
+    let (first_key, bytes) = match body {
+        Body::Load(load) => (SortedRun::peek_first_key(&load.run)?, load.run.len()),
+        Body::Prewrite(write) if let Some(sorted) = &write.sorted => {
+            (SortedRun::peek_first_key(&sorted.rows)?, sorted.rows.len())
+        }
+        Body::Prewrite(write) if write.spill > 0 || write.mutations.len() >= BULK_KEYS => {
+            (&write.mutations.first()?.key[..], write.encoded_len())
+        }
+        _ => return None,
+    };
+    Some((first_key, bytes as u64))
 }

@@ -5,13 +5,17 @@
 //! size when locks become versions. Deleted records stay in the files for a while, and must not cause a split: the
 //! estimate of an oversized region is narrowed to the records that exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::{Cf, KeyRange, LogIndex, Region, RegionId};
+use pd::checker::split_region::split_ahead_bytes;
+use proto::{Cf, KeyRange, LogIndex, Region, RegionId, keyspace};
 use raftstore::{
-    ReplicaStatus,
+    Instant, ReplicaStatus,
     engine::{Engine, EngineError},
 };
 
@@ -30,6 +34,10 @@ const RECORDS: u64 = 64;
 /// A region whose estimated size is below this many bytes is measured by scanning it, and the scan stops at this size.
 /// The engine's estimate is unreliable for small regions, because it omits the memtable.
 const READ_BYTES: u64 = 512 << 10;
+/// How long a region is reported with the key of its last appending bulk write.
+const APPEND_LIFETIME: Duration = Duration::from_secs(2);
+/// Other indexes and tables above an append may take up to 1/8 of the split size.
+const ABOVE_APPEND_PART: u64 = 8;
 
 /// A region's size when it was last measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,8 +61,18 @@ pub struct RegionSize {
 struct SizeCache {
     round: u64,
     sizes: BTreeMap<RegionId, RegionSize>,
-    /// The regions that have outgrown the split size since the last call of [`RegionSizes::take_oversized`].
-    oversized_regions: BTreeSet<RegionId>,
+    /// The latest appending bulk write to each region.
+    appends: BTreeMap<RegionId, BulkAppend>,
+    /// See [`RegionSizes::take_urgent`].
+    urgent_regions: BTreeSet<RegionId>,
+}
+
+/// A bulk write above all other data of its region.
+struct BulkAppend {
+    first_key: Bytes,
+    /// The version of the region's epoch.
+    version: u64,
+    time: Instant,
 }
 
 /// The sizes of a store's regions.
@@ -83,6 +101,7 @@ impl RegionSizes {
         let mut cache = self.cache.lock();
         cache.round += 1;
         cache.sizes.retain(|id, _| here.contains(id));
+        cache.appends.retain(|id, _| here.contains(id));
         let round = cache.round;
         drop(cache);
         let mut due = Vec::from_iter(led_regions.iter().map(|r| (self.of(&r.view.region), *r)));
@@ -104,7 +123,7 @@ impl RegionSizes {
                     cache.sizes.insert(region.id, size);
                     resized_regions.extend((size.bytes != old.bytes).then_some(region.id));
                     if (old.bytes..size.bytes).contains(&self.split_bytes) {
-                        cache.oversized_regions.insert(region.id);
+                        cache.urgent_regions.insert(region.id);
                     }
                 }
                 Err(error) => tracing::warn!(region = region.id.0, %error, "a region could not be measured"),
@@ -128,20 +147,57 @@ impl RegionSizes {
         if (old.bytes..bytes).contains(&self.split_bytes) {
             let mut cache = self.cache.lock();
             cache.sizes.entry(region.id).and_modify(|size| size.round = 0);
-            cache.oversized_regions.insert(region.id);
+            cache.urgent_regions.insert(region.id);
         }
         Ok(bytes)
     }
 
-    /// Returns the regions that have outgrown the split size since the last call. PD should hear of them at once.
-    pub fn take_oversized(&self) -> BTreeSet<RegionId> {
-        std::mem::take(&mut self.cache.lock().oversized_regions)
+    /// Notes a bulk write that begins at `first_key`, in a region of `bytes`. It counts as an append if the files have
+    /// no later version of its index, and little else above it. Fails if the engine does.
+    pub fn note_bulk_write(
+        &self,
+        engine: &dyn Engine,
+        (region, bytes): (&Region, u64),
+        first_key: &[u8],
+        now: Instant,
+    ) -> Result<(), EngineError> {
+        let Some((keyspace, table, index, _)) = keyspace::split_prefix(first_key) else { return Ok(()) };
+        let index_range = keyspace::index_range(keyspace, table, index).intersect(&region.range);
+        let Some(index_range) = index_range.filter(|range| range.contains(first_key)) else { return Ok(()) };
+        if engine.family_size(Cf::Data, first_key, &index_range.end)? > 0
+            || engine.approximate_size(first_key, &region.range.end)? > self.split_bytes / ABOVE_APPEND_PART
+        {
+            return Ok(());
+        }
+        let is_new = self.append_key(region, now).is_none();
+        let append =
+            BulkAppend { first_key: Bytes::copy_from_slice(first_key), version: region.epoch.version, time: now };
+        let mut cache = self.cache.lock();
+        cache.appends.insert(region.id, append);
+        if is_new || bytes > split_ahead_bytes(self.split_bytes) {
+            cache.sizes.entry(region.id).and_modify(|size| size.round = 0);
+            cache.urgent_regions.insert(region.id);
+        }
+        Ok(())
+    }
+
+    /// Returns the key that a bulk load has reached, if one has just appended to the region.
+    pub fn append_key(&self, region: &Region, now: Instant) -> Option<Bytes> {
+        let is_current =
+            |append: &&BulkAppend| append.version == region.epoch.version && now.since(append.time) < APPEND_LIFETIME;
+        self.cache.lock().appends.get(&region.id).filter(is_current).map(|append| append.first_key.clone())
+    }
+
+    /// Returns the regions that PD should hear of at once: since the last call they have become due for a split, or a
+    /// bulk load has begun to append to them.
+    pub fn take_urgent(&self) -> BTreeSet<RegionId> {
+        std::mem::take(&mut self.cache.lock().urgent_regions)
     }
 
     /// Returns the bytes and the number of versions in `range`, for which the engine estimates `file_bytes`.
     fn measure(&self, engine: &dyn Engine, range: &KeyRange, file_bytes: u64) -> Result<(u64, u64), EngineError> {
         let bytes = match file_bytes > self.split_bytes {
-            true => Extent::of(engine, range)?.map_or(0, |extent| extent.bytes),
+            true => RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes),
             false => file_bytes,
         };
         let (mut records, mut seen, mut all) = (0, 0, true);
@@ -158,16 +214,16 @@ impl RegionSizes {
 }
 
 /// The part of a range from its first record to its last. It leaves out the deleted records around them.
-struct Extent {
+struct RecordExtent {
     first_key: Vec<u8>,
     first_user_key: Vec<u8>,
     last_key: Vec<u8>,
     bytes: u64,
 }
 
-impl Extent {
+impl RecordExtent {
     /// Returns `None` if the range has neither versions nor locks that count.
-    fn of(engine: &dyn Engine, range: &KeyRange) -> Result<Option<Extent>, EngineError> {
+    fn of(engine: &dyn Engine, range: &KeyRange) -> Result<Option<RecordExtent>, EngineError> {
         let (snapshot, mut extents) = (engine.snapshot(), Vec::new());
         let size = |cf| engine.family_size(cf, &range.start, &range.end);
         let counts_locks = size(Cf::Lock)? > size(Cf::Data)? / LOCKS_PART;
@@ -178,10 +234,10 @@ impl Extent {
                 let first_user_key = user_key(cf, cursor.key(), cursor.value()).to_vec();
                 let last_key = if cursor.seek_to_last()? { cursor.key().to_vec() } else { first_key.clone() };
                 let bytes = engine.family_size(cf, &first_key, &[&last_key[..], &[0]].concat())?;
-                extents.push(Extent { first_key, first_user_key, last_key, bytes });
+                extents.push(RecordExtent { first_key, first_user_key, last_key, bytes });
             }
         }
-        Ok(extents.into_iter().reduce(|one, other| Extent {
+        Ok(extents.into_iter().reduce(|one, other| RecordExtent {
             first_key: one.first_key.min(other.first_key),
             first_user_key: one.first_user_key.min(other.first_user_key),
             last_key: one.last_key.max(other.last_key),
@@ -286,7 +342,8 @@ impl SizeHistogramBuilder {
 
     fn estimate_next_range(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
         let Some(range) = self.pending_ranges.pop() else { return Ok(()) };
-        let Some(Extent { first_key, first_user_key, last_key, bytes }) = Extent::of(engine, &range)? else {
+        let Some(RecordExtent { first_key, first_user_key, last_key, bytes }) = RecordExtent::of(engine, &range)?
+        else {
             return Ok(());
         };
         match split_keys::between(&first_key, &last_key).filter(|_| bytes > most.max(SPAN_BYTES_MIN)) {
@@ -302,7 +359,7 @@ impl SizeHistogramBuilder {
 
 #[cfg(test)]
 mod tests {
-    use proto::{Timestamp, keyspace};
+    use proto::Timestamp;
     use raftstore::engine::{
         WriteBatch, WriteOp,
         memory::MemoryEngine,
@@ -342,6 +399,30 @@ mod tests {
             pauses += 1;
         }
         (outliner.outline.cuts(range, parts), pauses)
+    }
+
+    #[test]
+    fn only_a_bulk_write_above_the_data_is_an_append() {
+        let (engine, sizes) = (MemoryEngine::default(), RegionSizes::new(8 << 10));
+        let put = |table, row, bytes| {
+            let op =
+                WriteOp::Put(Cf::Data, kv::codec::versioned(&key(table, row), Timestamp(7)), vec![0; bytes].into());
+            engine.write(WriteBatch { ops: vec![op] }).unwrap();
+        };
+        let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
+        let region = Region { id: RegionId(2), range, epoch: Default::default(), peers: Vec::new() };
+        let append_key_after = |seconds, row| {
+            let now = Instant(Duration::from_secs(seconds));
+            sizes.note_bulk_write(&engine, (&region, 0), &key(100, row), now).unwrap();
+            sizes.append_key(&region, now)
+        };
+        put(100, 5, 100);
+        put(101, 0, 100);
+        assert_eq!(append_key_after(0, 3), None);
+        assert_eq!(append_key_after(0, 6), Some(key(100, 6).into()));
+        assert_eq!(sizes.take_urgent(), [region.id].into());
+        put(101, 1, 2 << 10);
+        assert_eq!(append_key_after(10, 7), None, "another table fills the region");
     }
 
     #[test]

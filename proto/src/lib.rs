@@ -27,6 +27,10 @@
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
 //! | **Founder, founding record** | the nodes that made the cluster, and what they agreed on |
 //! | **Prewrite, commit, primary, lock** | as in Percolator; see `kv` |
+//! | **Spill** | a large transaction stores its writes as locks before its commit |
+//! | **Run lock, run** | one record that locks many sorted keys of a transaction; see `raftstore::engine::run` |
+//! | **Sorted run** | rows in key order in one buffer, as loads and external sorts pass them on; `kv::SortedRun` |
+//! | **Unpack, dissolve** | turn a run lock into versions; into single locks |
 //! | **Row lock** | keeps other transactions off a row until its owner ends; in the leader's memory. (Prewrite's *lock* is stored.) |
 //! | **Wait, deadlock** | a transaction blocked on a row lock; a cycle of waits, whose youngest transaction aborts |
 //! | **Validation** | a serializable transaction's check that the spans it read are unchanged at its commit timestamp |

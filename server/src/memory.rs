@@ -27,6 +27,7 @@ use std::{
 use node::Node;
 use parking_lot::Mutex;
 use raftstore::engine::rocks::RocksOptions;
+use rustix::process::{Resource, getrlimit};
 use serde::Deserialize;
 use table::memory::MemoryPressure;
 
@@ -44,6 +45,9 @@ const SPILL_AT_EIGHTHS: usize = 6;
 /// The memory use at which pressure counts as high and as critical, in eighths of the limit. The columnar cache and the
 /// row cache are not counted as use.
 const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
+
+/// RocksDB may keep one file open for each so many bytes of the limit.
+const BYTES_PER_OPEN_FILE: usize = 256 << 10;
 
 /// The interval at which [`watch`] checks the memory use of the process.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -124,10 +128,13 @@ impl Budget {
         }
     }
     /// The sizes of one node's RocksDB block cache and memtables. A memtable is smaller than `split_bytes`, because its
-    /// contents count for a region's size only after a flush.
+    /// contents count for a region's size only after a flush. Open files get a quarter of the process's descriptors.
     pub fn rocks(self, split_bytes: u64) -> RocksOptions {
         let (node_bytes, default) = (self.bytes / self.nodes, RocksOptions::default());
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / self.nodes as u64;
+        let open_files = descriptors.min((node_bytes / BYTES_PER_OPEN_FILE) as u64);
         RocksOptions {
+            open_files: default.open_files.max(open_files.try_into().unwrap_or(i32::MAX)),
             block_cache_bytes: node_bytes / 8,
             memtable_bytes: default.memtable_bytes.min(node_bytes / 32).min(split_bytes as usize / 3 * 2),
             ..default

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use proto::{
-    KeyRange, Timestamp,
+    Batch, KeyRange, Timestamp,
     wire::{
         DropGenerationsRequest, DropGenerationsResponse, Mutation, PrewriteRequest, PrewriteResponse, RegionError,
         ResolveRequest, kv_response::Body,
@@ -14,6 +14,7 @@ use raftstore::RegionSnapshot;
 use crate::{
     Reply, SortedRun, codec,
     feed::FeedQuery,
+    flow_control::BulkWork,
     mvcc::{MvccError, Reader},
     planted::Planted,
     txn,
@@ -51,6 +52,7 @@ impl RequestContext<'_> {
         if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
             self.bound_unknown_versions().await?;
         }
+        let (began, is_paced) = (self.inner.clock.now(), self.is_paced(request.start_ts));
         let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
         let blocker = |key: &[u8], kind| self.inner.row_locks.blocker(key, owner, row_lock_of(kind), place);
         let evaluated = {
@@ -62,10 +64,13 @@ impl RequestContext<'_> {
                 None => txn::spill(&reader, &request, &|write: &Mutation| blocker(&write.key, write.kind())),
             }
         };
-        match evaluated {
-            Ok((batch, response)) => self.propose_and_release(stage, batch, None, None).await.map(|()| response),
-            Err(fault) => Ok(txn::prewrite_failed(fault.into())),
+        let (batch, response) =
+            evaluated.unwrap_or_else(|fault| (Batch::default(), txn::prewrite_failed(fault.into())));
+        self.propose_and_release(stage, batch, None, None).await?;
+        if is_paced {
+            self.rest_after(BulkWork::Spill, began, keys.len()).await;
         }
+        Ok(PrewriteResponse { is_paced, ..response })
     }
 
     /// Returns a reader for the latched `keys` of a prewrite. In a large one, it asks the change feed's index whether

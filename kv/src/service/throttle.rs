@@ -6,9 +6,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use proto::Timestamp;
 
 use super::{RequestContext, Service};
-use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES};
+use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
 /// store's memory.
@@ -16,21 +17,12 @@ const MAX_IN_FLIGHT: usize = 10_000;
 /// The shortest delay that timers support. Shorter delays add up until they are applied to a later write.
 const LEAST_DELAY: Duration = Duration::from_millis(1);
 
-/// Background work is paced for this long after another transaction has committed.
-const PACING_WINDOW: Duration = Duration::from_millis(200);
-/// Paced work rests for this many times its duration.
-const REST_FACTOR: u32 = 4;
-/// The longest rest for each key of paced work, which keeps it above about 30,000 keys a second.
-const MAX_REST_PER_KEY: Duration = Duration::from_micros(25);
-
 /// A store's count of running requests, and its flow control.
 #[derive(Default)]
 pub(super) struct WriteThrottle {
     control: Mutex<FlowControl>,
     delayed_ms: AtomicU64,
     in_flight: AtomicUsize,
-    /// The store's highest commit timestamp when background work last looked, and when that was seen to rise.
-    last_commit: Mutex<(u64, Option<crate::Instant>)>,
 }
 
 /// A permit for one of the `MAX_IN_FLIGHT` concurrent requests.
@@ -59,20 +51,16 @@ impl Service {
 }
 
 impl RequestContext<'_> {
-    /// Returns whether transactions have lately committed on this store, after the one that has committed at `commit_ts`.
-    /// Never true for a rollback, whose `commit_ts` is zero.
-    pub(super) fn has_recent_commits(&self, commit_ts: u64) -> bool {
-        let (newest, now) = (self.inner.caches.max_commit_ts.load(Ordering::Relaxed), self.inner.clock.now());
-        let mut last_commit = self.inner.throttle.last_commit.lock();
-        if newest > last_commit.0.max(commit_ts) {
-            *last_commit = (newest, Some(now));
-        }
-        commit_ts > 0 && last_commit.1.is_some_and(|time| now.since(time) < PACING_WINDOW)
+    /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::is_paced`].
+    pub(super) fn is_paced(&self, own_ts: u64) -> bool {
+        let newest_commit = Timestamp(self.inner.caches.max_commit_ts.load(Ordering::Relaxed));
+        self.inner.throttle.control.lock().is_paced(self.inner.clock.now(), newest_commit, Timestamp(own_ts))
     }
 
-    /// Leaves the store to other transactions, after work on `keys` keys that `began` then.
-    pub(super) async fn rest_after_background_work(&self, began: crate::Instant, keys: usize) {
-        let rest = (self.inner.clock.now().since(began) * REST_FACTOR).min(MAX_REST_PER_KEY * keys as u32);
+    /// Leaves the store to other transactions, after paced `work` on `keys` keys that `began` then.
+    pub(super) async fn rest_after(&self, work: BulkWork, began: crate::Instant, keys: usize) {
+        let now = self.inner.clock.now();
+        let rest = self.inner.throttle.control.lock().rest_after(now, work, now.since(began), keys);
         if rest >= LEAST_DELAY {
             self.inner.clock.sleep(rest).await;
         }

@@ -17,6 +17,7 @@ use crate::{
     client::set_covered_check_ts,
     concurrency::{LeadershipPeriod, MemoryLockGuard},
     critical_path::PathMark,
+    flow_control::BulkWork,
     mvcc::{MvccError, Reader},
     planted::Planted,
     txn::{self, PrewriteMode},
@@ -266,8 +267,8 @@ impl RequestContext<'_> {
 
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
-        let (began, is_paced) =
-            (self.inner.clock.now(), request.range.is_some() && self.has_recent_commits(request.commit_ts));
+        let began = self.inner.clock.now();
+        let is_paced = request.range.is_some() && request.commit_ts > 0 && self.is_paced(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
@@ -276,7 +277,7 @@ impl RequestContext<'_> {
         let response =
             self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
         if is_paced {
-            self.rest_after_background_work(began, request.keys.len()).await;
+            self.rest_after(BulkWork::Resolve, began, request.keys.len()).await;
         }
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
@@ -336,11 +337,12 @@ impl RequestContext<'_> {
         }
     }
 
+    /// Takes the latches of the sorted `keys`, and then a snapshot.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
         let turn = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
         let writes = self.begin_write()?;
         let snapshot = self.snapshot().await?;
-        check_keys(&snapshot.region, keys.iter().map(|k| k.as_ref()))?;
+        check_keys(&snapshot.region, keys.first().into_iter().chain(keys.last()).map(|key| &key[..]))?;
         Ok(LatchedSnapshot {
             latch_guard: turn,
             snapshot,

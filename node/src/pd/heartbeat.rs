@@ -69,7 +69,7 @@ struct ReportedRegion {
     applied: LogIndex,
     /// The peers that have caught up with the log. PD waits for a learner to appear here before it promotes it.
     caught_up_peers: Vec<PeerId>,
-    /// Whether the region has since got another affinity (the gateway that uses it most), or become too large.
+    /// Whether the region has since got another affinity (the gateway that uses it most), or an urgent size.
     is_outdated: bool,
 }
 
@@ -278,7 +278,7 @@ impl Heartbeat {
                 reporter.last_report_at = None;
             }
             self.load.take_news().into_iter().for_each(|region| reporter.mark_outdated(region));
-            self.sizes.take_oversized().into_iter().for_each(|region| reporter.mark_outdated(region));
+            self.sizes.take_urgent().into_iter().for_each(|region| reporter.mark_outdated(region));
             if let Some(due) = reporter.due(now, &summary) {
                 let versions = Some((summary.change_count, self.drivers.engine.files_version()));
                 if measured_at != versions {
@@ -508,6 +508,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMe
         approximate_keys: size.keys,
         affinity: if leads { load.affinity(now, view.region.id, view.peer.store, view.term) } else { None },
         placement: None,
+        append_key: sizes.append_key(&view.region, now).unwrap_or_default(),
     }
 }
 

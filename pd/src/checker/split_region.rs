@@ -1,8 +1,12 @@
 //! Splits a region that is too large or too busy. The leader's store chooses the split keys.
 //!
+//! A region to which a bulk load appends is cut earlier, at the key that the load has reached. The data behind the load
+//! then stays in one well-filled region, and [`crate::scheduler::scatter_region`] can move the new one while it is small.
+//!
 //! A region is not split by load while the `colocate-leader` scheduler keeps its leader in place. Both halves would
 //! stay on that same store, so the split would not spread the load.
 
+use bytes::Bytes;
 use proto::PD_REGION;
 
 use crate::{
@@ -15,6 +19,12 @@ use crate::{
 /// The maximum number of parts in one split by size, because each new region holds an election.
 const PARTS_MAX: u64 = 128;
 
+/// Returns the size from which a region is cut ahead of a bulk load, in bytes. Even beside an empty last part, the two
+/// then average a third of `split_bytes`.
+pub fn split_ahead_bytes(split_bytes: u64) -> u64 {
+    split_bytes / 3 * 2
+}
+
 /// Plans a split if the region exceeds the size or load threshold.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if view.id() == PD_REGION || view.is_joint() {
@@ -22,7 +32,12 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     }
     let (bytes, load) = (view.approximate_bytes, view.load.score());
     let rules = survey.rules;
-    let (by, reason) = if bytes > rules.split_bytes {
+    let is_inside = |key: &&Bytes| view.region.range.contains(key) && **key != view.region.range.start;
+    let (by, reason) = if bytes > split_ahead_bytes(rules.split_bytes)
+        && let Some(key) = view.append_key.as_ref().filter(is_inside)
+    {
+        (SplitBy::Keys(vec![key.clone()]), format!("{bytes} bytes, and a bulk load appends to it"))
+    } else if bytes > rules.split_bytes {
         let half = (rules.split_bytes / 2).max(1);
         // Round to the nearest count: a region just above the limit gives two halves, not three thirds.
         let parts = (bytes.saturating_add(half / 2) / half).clamp(2, PARTS_MAX);

@@ -1,5 +1,6 @@
 //! A region as its leader reported it.
 
+use bytes::Bytes;
 use proto::{
     Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
     wire::{self, RegionStatus},
@@ -89,6 +90,8 @@ pub struct RegionView {
     pub approximate_bytes: u64,
     /// The approximate number of keys in the region.
     pub approximate_keys: u64,
+    /// If a bulk load is appending to the region: a key that it has just reached, with hardly any data above it.
+    pub append_key: Option<Bytes>,
     /// The replication progress of all peers except the leader, as the leader reported it.
     pub progress: Vec<Progress>,
     /// The leader's recent load.
@@ -116,6 +119,7 @@ impl RegionView {
             committed_index: 0,
             approximate_bytes: 0,
             approximate_keys: 0,
+            append_key: None,
             progress: Vec::new(),
             load: Load::default(),
             load_before: (Load::default(), 0),
@@ -153,6 +157,7 @@ impl RegionView {
         self.region == other.region
             && rest(self) == rest(other)
             && self.affinity == other.affinity
+            && self.append_key == other.append_key
             && follows(self) == follows(other)
             && self.progress.iter().map(|p| (p.peer, p.active)).eq(other.progress.iter().map(|p| (p.peer, p.active)))
     }
@@ -224,6 +229,7 @@ impl TryFrom<RegionStatus> for RegionView {
             committed_index: s.committed_index,
             approximate_bytes: s.approximate_bytes,
             approximate_keys: s.approximate_keys,
+            append_key: Some(s.append_key).filter(|key| !key.is_empty()),
             progress: s.progress.into_iter().map(progress).collect(),
             load: Load {
                 reads: load.reads_per_s,
@@ -270,6 +276,7 @@ impl From<&RegionView> for RegionStatus {
             approximate_keys: v.approximate_keys,
             affinity: v.affinity,
             placement: None,
+            append_key: v.append_key.clone().unwrap_or_default(),
         }
     }
 }

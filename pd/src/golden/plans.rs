@@ -5,6 +5,7 @@
 //! silent ID                               the store stops sending heartbeats
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE]                  the region's affinity; 0 if several gateways share it
+//!        [append=KEY]                     a bulk load appends to the region, and has reached this key
 //! policy START..END [replicas=N] [constraints=LABELS] [leader-preference=LABELS]     one more placement rule
 //! no-policies                             no placement rules
 //! violations                              prints where each region is, and how it violates its policy
@@ -237,6 +238,7 @@ impl PlanScript {
             applied_index: COMMITTED,
             committed_index: COMMITTED,
             approximate_bytes: number(args, "bytes")?.unwrap_or(0),
+            append_key: args.take_key("append").map(|key| key.to_owned().into()),
             progress: progress.collect(),
             load: Load { reads: number(args, "load")?.unwrap_or(0), ..Load::default() },
             ..RegionView::founded(Region { id: RegionId(id), range, epoch, peers })
@@ -357,10 +359,13 @@ fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView
         }
         Step::Split { ids, .. } => {
             view.region.epoch.version += 1;
-            let end =
-                std::mem::replace(&mut view.region.range.end, [&view.region.range.start[..], b"5"].concat().into());
-            view.approximate_bytes /= 2;
             let mut child = view.clone();
+            let (border, child_bytes) = match view.append_key.take() {
+                Some(key) => (key, 0),
+                None => ([&view.region.range.start[..], b"5"].concat().into(), view.approximate_bytes / 2),
+            };
+            let end = std::mem::replace(&mut view.region.range.end, border);
+            (view.approximate_bytes, child.approximate_bytes) = (view.approximate_bytes - child_bytes, child_bytes);
             child.region.id = ids[0].region;
             child.region.range = proto::KeyRange::new(view.region.range.end.clone(), end);
             for (peer, id) in child.region.peers.iter_mut().zip(&ids[0].peers) {

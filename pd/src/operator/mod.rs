@@ -123,10 +123,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the ids of the new regions if PD has planned this as a split by size, and otherwise `None`.
+    /// Returns the ids of the new regions if PD has planned this as a split by size or ahead of a load, else `None`.
     pub fn size_split_children(&self) -> Option<&[ChildIds]> {
         match (self.kind, &self.steps[..]) {
-            (Kind::Improve, [Step::Split { by: SplitBy::Size(_), ids }]) => Some(ids),
+            (Kind::Improve, [Step::Split { by: SplitBy::Size(_) | SplitBy::Keys(_), ids }]) => Some(ids),
             _ => None,
         }
     }

@@ -6,6 +6,7 @@ pub mod colocate_leader;
 pub mod colocate_replica;
 pub mod evict_leader;
 pub mod hot_region;
+pub mod scatter_region;
 
 use crate::{operator::Plan, scheduling_view::SchedulingView};
 
@@ -25,6 +26,11 @@ pub const SCHEDULERS: &[Scheduler] = &[
         name: "evict-leader",
         does: "moves leaderships off stores that drain or whose disk is slow or full",
         plan: evict_leader::plan,
+    },
+    Scheduler {
+        name: scatter_region::RULE,
+        does: "moves a region that a bulk load has begun to fill to the emptiest stores",
+        plan: scatter_region::plan,
     },
     Scheduler {
         name: "balance-region",

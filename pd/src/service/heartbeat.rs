@@ -186,8 +186,10 @@ impl Service {
             let led_regions = request.regions.iter().map(id).collect();
             state.cluster.retain_led(store, &led_regions);
         }
-        // A bulk write may be waiting for a split, so plan at the next tick.
-        if request.regions.iter().any(|region| region.approximate_bytes > state.rules.split_bytes) {
+        // A bulk write may be waiting for a split, or filling a region that should move. So plan at the next tick.
+        let split_bytes = state.rules.split_bytes;
+        if request.regions.iter().any(|region| region.approximate_bytes > split_bytes || !region.append_key.is_empty())
+        {
             state.planned_ms = None;
         }
         for region in request.regions {

@@ -1,7 +1,4 @@
 //! Applies tasks on the caller's thread or on the apply thread, as [`ApplyRouter`] decides.
-//!
-//! The apply thread has ordinary priority. With a lower one it would be preempted for long in the middle of a write,
-//! and the store loop's next write would wait for it.
 
 use std::{
     sync::{
@@ -11,10 +8,7 @@ use std::{
     thread::JoinHandle,
 };
 
-use super::{
-    Drivers, catch_panic, hasher,
-    time_slice::{DEFAULT_SLICE_NS, set_slice},
-};
+use super::{Drivers, become_bulk_thread, catch_panic, hasher};
 use crate::{
     Applier, Event, MonotonicClock, StoreConfig, StoreHandle,
     apply::{ApplyRouter, is_heavy},
@@ -52,8 +46,7 @@ impl ApplyContext {
 
     /// Runs the apply thread, until a task fails or a channel is closed.
     fn run_thread(&self, tasks: &Receiver<ApplyTask>, results: &Sender<Result<Event, String>>) {
-        // A thread inherits its creator's time slice, and a short one would keep the store loop from preempting it.
-        set_slice(DEFAULT_SLICE_NS);
+        become_bulk_thread();
         for task in tasks {
             let result = catch_panic(|| self.apply(vec![task]));
             let has_failed = result.is_err();

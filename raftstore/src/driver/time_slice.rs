@@ -1,4 +1,4 @@
-//! Short scheduler time slices, which let a thread run sooner after disk or network I/O completes.
+//! Hints to the kernel's scheduler: short time slices for threads that mostly wait, a lower priority for bulk work.
 //!
 //! When all cores are busy, Linux lets a CPU-bound thread finish its time slice (about 4 ms) before it runs a thread
 //! that just woke up. A thread that asks for a short slice is scheduled at once instead (Linux 6.12 and later, no
@@ -10,11 +10,24 @@
 pub(super) const SHORT_SLICE_NS: u64 = 100_000;
 /// The value that selects the kernel's default time slice.
 pub(super) const DEFAULT_SLICE_NS: u64 = 0;
+/// What is added to the nice value of a thread for bulk work. It leaves the thread a third of an ordinary one's share.
+/// With much less, it could be preempted for long while it holds a lock that short requests need.
+const BULK_NICENESS: i32 = 5;
 
 /// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
+pub(super) fn set_slice(slice_ns: u64) {
+    set_attributes(slice_ns, 0);
+}
+
+/// Lowers the priority of the calling thread for good, and gives it the default time slice. Threads that it starts
+/// inherit both. Call it once, on a thread that applies, flushes or computes for large statements.
+pub fn become_bulk_thread() {
+    set_attributes(DEFAULT_SLICE_NS, BULK_NICENESS);
+}
+
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-pub(super) fn set_slice(slice_ns: u64) {
+fn set_attributes(slice_ns: u64, added_niceness: i32) {
     use tracing::debug;
 
     /// `struct sched_attr` of the kernel, its first version.
@@ -41,6 +54,7 @@ pub(super) fn set_slice(slice_ns: u64) {
     }
     attributes.size = SIZE;
     attributes.runtime = slice_ns;
+    attributes.nice += added_niceness;
     // SAFETY: the kernel reads SIZE bytes of a struct of that size and layout; 0 is the calling thread.
     let set = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if set != 0 {
@@ -48,6 +62,6 @@ pub(super) fn set_slice(slice_ns: u64) {
     }
 }
 
-/// Does nothing, because only Linux has per-thread time slices.
+/// Does nothing, because only Linux has time slices and priorities for each thread.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn set_slice(_: u64) {}
+fn set_attributes(_: u64, _: i32) {}

@@ -161,7 +161,8 @@ fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
 }
 
 fn open(directory: &Path) -> Disk {
-    let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
+    let options =
+        RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
     let engine = RocksEngine::open(&directory.join("state"), options).unwrap();
     (Arc::new(engine), Arc::new(FileLog::open(&directory.join("log")).unwrap()))
 }

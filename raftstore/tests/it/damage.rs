@@ -22,7 +22,8 @@ use tempfile::TempDir;
 const REGION: RegionId = RegionId(7);
 const FIRST: u64 = 6;
 const LAST: u64 = 9;
-const SMALL: RocksOptions = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
+const SMALL: RocksOptions =
+    RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
 
 fn integrity(directory: &Path) -> DamageDetection {
     let ledger = SyncLedger::open(&directory.join("SYNCED")).unwrap();

@@ -106,7 +106,8 @@ impl Cluster {
     fn open(&self, store: StoreId, directory: &Path, regions: &[Region]) -> (RunningStore, StoreHandle) {
         // Let the test's own thread process the events of a sleeping store loop, as a SQL session's thread does.
         raftstore::driver::become_worker();
-        let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
+        let options =
+            RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
         let engine = Arc::new(RocksEngine::open(&directory.join("state"), options).unwrap());
         let log = Arc::new(FileLog::open(&directory.join("log")).unwrap());
         bootstrap(&*engine, &*log, store, regions).unwrap();

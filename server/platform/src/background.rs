@@ -1,8 +1,8 @@
 //! Runtimes for long-running work. They keep the main runtime free for Raft, leases, timestamps and short statements.
 //!
 //! - [`bulk_runtime`] runs the scans, spills and columnar operators of large statements, other nodes' large requests,
-//!   and background jobs.
-//! - [`runtime`] has a low priority. It runs large scans while other sessions are busy
+//!   and background jobs. Its priority is a little lower.
+//! - [`runtime`] has a much lower one. It runs large scans while other sessions are busy
 //!   (`columnar::engine::Limits::background`).
 //!
 //! Low priority alone is not enough: scans would still run in every gap between short statements, which would then find
@@ -107,7 +107,7 @@ pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
 
 /// The process's runtime for bulk work, with a thread for each core.
 pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
-    get_or_start_runtime(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
+    get_or_start_runtime(&BULK, "bulk", stack_bytes, raftstore::driver::become_bulk_thread)
 }
 
 /// Returns the runtime on which to spawn long-running work. Callers on the low-priority runtime stay there; all others

@@ -15,7 +15,7 @@ use gateway::{config::Startup, thread};
 use session::{Session, SqlNode, Step};
 use table::codec::{TableCodec, locator::Locator};
 
-use crate::policy::Policy;
+use crate::policy::TtlPolicy;
 
 /// The session's settings, whatever the defaults of its role and database are. The formats are those of
 /// [`FormatSettings::default`], with which the scan evaluates the expression and writes keys.
@@ -39,7 +39,7 @@ const SETTINGS: [(&str, &str); 13] = [
 pub(crate) type RowKey = Vec<Bytes>;
 
 /// How the deletion of a batch has ended.
-pub(crate) enum Outcome {
+pub(crate) enum DeletionOutcome {
     /// This many rows were still expired, and are deleted.
     Deleted(u32),
     /// Nothing was tried, because DDL has changed the table or its policy since the scan.
@@ -99,7 +99,7 @@ fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize
 }
 
 /// Deletes those of the rows that are still expired. An error concerns the whole table, such as a missing privilege.
-pub(crate) async fn run(node: Arc<SqlNode>, policy: Arc<Policy>, keys: Vec<RowKey>) -> SqlResult<Outcome> {
+pub(crate) async fn run(node: Arc<SqlNode>, policy: Arc<TtlPolicy>, keys: Vec<RowKey>) -> SqlResult<DeletionOutcome> {
     thread::enter().await?;
     let startup = Startup {
         user: node.gateway().known_catalog().roles().name_of(policy.owner),
@@ -114,7 +114,7 @@ pub(crate) async fn run(node: Arc<SqlNode>, policy: Arc<Policy>, keys: Vec<RowKe
     outcome
 }
 
-async fn run_transaction(session: &mut Session, policy: &Policy, keys: Vec<RowKey>) -> SqlResult<Outcome> {
+async fn run_transaction(session: &mut Session, policy: &TtlPolicy, keys: Vec<RowKey>) -> SqlResult<DeletionOutcome> {
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;
     }
@@ -124,12 +124,12 @@ async fn run_transaction(session: &mut Session, policy: &Policy, keys: Vec<RowKe
     // Under the lock, the names of the table and its columns keep the meaning that is checked here.
     let catalog = session.gateway().known_database(policy.database.id);
     if !policy.is_current(&catalog) {
-        return Ok(Outcome::PolicyChanged);
+        return Ok(DeletionOutcome::PolicyChanged);
     }
     lock_result?;
     let (has_key, types) = key_condition(&catalog, &policy.table, keys.len());
     session.parse("", &format!("DELETE FROM ONLY {name} WHERE ({has_key}) AND {}", policy.condition), &types).await?;
-    Ok(delete_and_commit(session, keys).await.map_or_else(Outcome::Failed, Outcome::Deleted))
+    Ok(delete_and_commit(session, keys).await.map_or_else(DeletionOutcome::Failed, DeletionOutcome::Deleted))
 }
 
 async fn delete_and_commit(session: &mut Session, keys: Vec<RowKey>) -> SqlResult<u32> {

@@ -16,18 +16,18 @@ use session::SqlNode;
 use table::{codec::TableCodec, expression::Expression};
 
 use crate::{
-    deletion::{self, Outcome, RowKey},
-    policy::Policy,
+    deletion::{self, DeletionOutcome, RowKey},
+    policy::TtlPolicy,
 };
 
 /// How often a page is repeated before the job fails.
 const MAX_RETRIES: u32 = 5;
 
 /// Deletes the table's expired rows. Ends early if the table is dropped, rewritten or paused, or loses its expression.
-pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &Policy) -> SqlResult<()> {
+pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy) -> SqlResult<()> {
     let (mut position, mut retries) = (Some(first.table.rows().start), 0);
     while let Some(start) = position.clone() {
-        let policy = Policy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
+        let policy = TtlPolicy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
         match process_page(node, job, &policy, start).await {
             Ok(next) => (position, retries) = (next, 0),
@@ -42,7 +42,7 @@ pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &Policy) -> SqlRe
 }
 
 /// Returns why no row of the table may be deleted, if there is a reason.
-async fn refusal_reason(gateway: &Gateway, policy: &Policy) -> SqlResult<Option<&'static str>> {
+async fn refusal_reason(gateway: &Gateway, policy: &TtlPolicy) -> SqlResult<Option<&'static str>> {
     // Either owner could have triggers that would run with the rights of the other.
     if policy.owner != policy.expression_owner {
         return Ok(Some("the partition and the table with the expiration expression have different owners"));
@@ -61,7 +61,12 @@ async fn refusal_reason(gateway: &Gateway, policy: &Policy) -> SqlResult<Option<
 }
 
 /// Deletes the expired rows of the page at the key `start`. Returns where to go on; `None` at the end of the table.
-async fn process_page(node: &Arc<SqlNode>, job: &Job, policy: &Arc<Policy>, start: Bytes) -> SqlResult<Option<Bytes>> {
+async fn process_page(
+    node: &Arc<SqlNode>,
+    job: &Job,
+    policy: &Arc<TtlPolicy>,
+    start: Bytes,
+) -> SqlResult<Option<Bytes>> {
     if let Some(reason) = refusal_reason(node.gateway(), policy).await? {
         job.skip_after(reason);
         return Ok(None);
@@ -73,15 +78,15 @@ async fn process_page(node: &Arc<SqlNode>, job: &Job, policy: &Arc<Policy>, star
     while let Some(batch) = batches.pop() {
         let (began, deletion) = (clock.now(), deletion::run(Arc::clone(node), Arc::clone(policy), batch.to_vec()));
         match job.batch(thread::drive(deletion.boxed())).await? {
-            Outcome::Deleted(rows) => {
+            DeletionOutcome::Deleted(rows) => {
                 job.advance(rows.into());
                 if let Some(pause) = (policy.time_per_row * rows).checked_sub(clock.now().since(began)) {
                     clock.sleep(pause).await;
                 }
             }
-            Outcome::PolicyChanged => return Ok(Some(start)),
-            Outcome::Failed(error) if batch.len() == 1 => job.skip_after(error),
-            Outcome::Failed(_) => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
+            DeletionOutcome::PolicyChanged => return Ok(Some(start)),
+            DeletionOutcome::Failed(error) if batch.len() == 1 => job.skip_after(error),
+            DeletionOutcome::Failed(_) => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
         }
     }
     Ok(next)
@@ -90,7 +95,7 @@ async fn process_page(node: &Arc<SqlNode>, job: &Job, policy: &Arc<Policy>, star
 /// Reads the page at the key `start`. Returns the keys of its expired rows, and the start of the next page.
 async fn scan_page(
     gateway: Arc<Gateway>,
-    policy: Arc<Policy>,
+    policy: Arc<TtlPolicy>,
     start: Bytes,
 ) -> SqlResult<(Vec<RowKey>, Option<Bytes>)> {
     let (table, txn, limit) = (&policy.table, gateway.client().begin().await?, policy.select_batch_size.into());

@@ -8,7 +8,7 @@ use gateway::Gateway;
 use kv::{Instant, JobKind};
 use session::SqlNode;
 
-use crate::{job, policy::Policy};
+use crate::{job, policy::TtlPolicy};
 
 /// How often a node looks for jobs that are due. It also bounds how often a series of DDL makes it search the catalog.
 const TICK: Duration = Duration::from_millis(500);
@@ -20,15 +20,15 @@ const MAX_FIRST_WAIT: Duration = Duration::from_secs(3600);
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(300);
 
 /// When this node next tries to run a table's job.
-struct Schedule {
-    policy: Arc<Policy>,
+struct JobSchedule {
+    policy: Arc<TtlPolicy>,
     /// When the wait began.
     since: Instant,
     /// The wait is the table's interval, but no longer than this.
     max_wait: Duration,
 }
 
-impl Schedule {
+impl JobSchedule {
     fn due_time(&self) -> Instant {
         self.since + self.policy.interval.min(self.max_wait)
     }
@@ -75,16 +75,16 @@ pub fn run(node: Arc<SqlNode>) -> BoxFuture<'static, ()> {
 }
 
 /// Returns a schedule for each table that has a policy, by table id. The waits in `old` go on.
-fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, Schedule>, now: Instant) -> BTreeMap<u32, Schedule> {
+fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: Instant) -> BTreeMap<u32, JobSchedule> {
     let (all, mut schedules) = (gateway.known_catalog(), BTreeMap::new());
     let definers = Vec::from_iter(all.tables().filter(|table| table.ttl_expression().is_some()));
     for database in all.databases() {
         for definer in definers.iter().filter(|table| database::own(database.id, &table.schema).is_some()) {
             let catalog = gateway.known_database(database.id);
             for table in catalog.with_partitions(definer.id) {
-                let Some(policy) = Policy::of(&catalog, &database, table.id) else { continue };
+                let Some(policy) = TtlPolicy::of(&catalog, &database, table.id) else { continue };
                 let (since, max_wait) = old.get(&table.id).map_or((now, MAX_FIRST_WAIT), |of| (of.since, of.max_wait));
-                schedules.insert(table.id, Schedule { policy, since, max_wait });
+                schedules.insert(table.id, JobSchedule { policy, since, max_wait });
             }
         }
     }
@@ -92,7 +92,7 @@ fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, Schedule>, now: Insta
 }
 
 /// Runs a table's job, unless another node does or has lately done so. Returns whether it has succeeded on this node.
-async fn try_job(node: &Arc<SqlNode>, policy: Arc<Policy>) -> bool {
+async fn try_job(node: &Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
     let (client, key) = (node.gateway().client(), policy.table.rows().start);
     let Some(job) = client.start_exclusive_job(JobKind::ExpiredRows, key, policy.interval).await else { return false };
     let result = job::run(node, &job, &policy).boxed().await;

@@ -17,7 +17,7 @@ const DEFAULT_DELETE_BATCH_SIZE: u32 = 100;
 const MAX_KEY_VALUES: u32 = 1000;
 
 /// What a job needs to know about a table or a leaf partition.
-pub(crate) struct Policy {
+pub(crate) struct TtlPolicy {
     pub database: Database,
     pub table: Table,
     /// The SQL condition that holds for expired rows.
@@ -32,10 +32,10 @@ pub(crate) struct Policy {
     pub time_per_row: Duration,
 }
 
-impl Policy {
+impl TtlPolicy {
     /// Returns the policy of the table `id` in its database's `catalog`. `None` if the table is gone, stores no rows,
     /// has no expression or is paused. A partition takes each parameter that it lacks from its nearest ancestor.
-    pub fn of(catalog: &CatalogSnapshot, database: &Database, id: u32) -> Option<Arc<Policy>> {
+    pub fn of(catalog: &CatalogSnapshot, database: &Database, id: u32) -> Option<Arc<TtlPolicy>> {
         let table = catalog.by_id(id).filter(|table| table.family.partitioned_by.is_none())?;
         let (definer, expression) = catalog.upwards(id).find_map(|table| Some((table, table.ttl_expression()?)))?;
         let parameter = |name: &str| {
@@ -52,7 +52,7 @@ impl Policy {
         let rate = number(ttl::DELETE_RATE_LIMIT).filter(|rate| *rate > 0);
         let delete_batch_size = number(ttl::DELETE_BATCH_SIZE).unwrap_or(DEFAULT_DELETE_BATCH_SIZE);
         let max_rows = MAX_KEY_VALUES / table.key.len().max(1) as u32;
-        Some(Arc::new(Policy {
+        Some(Arc::new(TtlPolicy {
             database: database.clone(),
             table: Arc::clone(table),
             condition: ttl::expiry_condition(expression),
@@ -67,7 +67,7 @@ impl Policy {
 
     /// Returns whether `catalog` still has this version of the table, with the same expression, owner and rate limit.
     pub fn is_current(&self, catalog: &CatalogSnapshot) -> bool {
-        Policy::of(catalog, &self.database, self.table.id).is_some_and(|now| {
+        TtlPolicy::of(catalog, &self.database, self.table.id).is_some_and(|now| {
             (now.table.version, &now.table.schema, &now.condition, now.owner, now.time_per_row)
                 == (self.table.version, &self.table.schema, &self.condition, self.owner, self.time_per_row)
         })

@@ -11,7 +11,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -19,9 +19,9 @@ use std::{
 use bytes::Bytes;
 use proto::KeyRange;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator, InfoLogger,
-    IngestExternalFileOptions, LogLevel, Options, Range, ReadOptions, SliceTransform, SnapshotWithThreadMode,
-    SstFileWriter,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
+    DBRawIterator, Env, InfoLogger, IngestExternalFileOptions, LogLevel, Options, Range, ReadOptions, SliceTransform,
+    SnapshotWithThreadMode, SstFileWriter,
 };
 
 use super::{
@@ -47,11 +47,13 @@ pub struct RocksOptions {
     pub memtable_bytes: usize,
     /// The number of RocksDB's background threads for flushes and compactions.
     pub background_jobs: i32,
+    /// The limit on open files. Each costs a file descriptor and some KiB. A read of any other file must open it first.
+    pub open_files: i32,
 }
 
 impl Default for RocksOptions {
     fn default() -> Self {
-        RocksOptions { block_cache_bytes: 256 << 20, memtable_bytes: 64 << 20, background_jobs: 2 }
+        RocksOptions { block_cache_bytes: 256 << 20, memtable_bytes: 64 << 20, background_jobs: 2, open_files: 1024 }
     }
 }
 
@@ -63,8 +65,6 @@ const MEMTABLES_AT_MOST: usize = 3;
 const WAL_BYTES_AT_MOST: u64 = 256 << 20;
 /// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The limit on open files. Each costs a file descriptor, and memory for its index and filter.
-const OPEN_FILES_AT_MOST: i32 = 1024;
 
 /// The size of the sliding window, in records, in which a file's deletions are counted.
 const DELETIONS_WINDOW: usize = 16 << 10;
@@ -142,6 +142,7 @@ impl RocksEngine {
         let DamageDetection { ledger, damage } = integrity;
         super::ensure_writable_directory(directory)?;
         ledger.iter().try_for_each(|ledger| integrity::check_files(ledger, directory))?;
+        start_background_threads();
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let families = CF_NAMES.map(|(cf, name)| {
             let mut family = family_options(cf, options.memtable_bytes, &cache);
@@ -201,6 +202,21 @@ impl RocksEngine {
     }
 }
 
+/// Starts RocksDB's first threads for flushes and compactions, which all engines of the process share. They get the
+/// priority of the apply thread, so they keep up with it and give way to short requests.
+fn start_background_threads() {
+    static START: Once = Once::new();
+    let start = || {
+        crate::driver::become_bulk_thread();
+        if let Ok(mut env) = Env::new() {
+            env.set_low_priority_background_threads(1);
+            env.set_high_priority_background_threads(1);
+        }
+    };
+    // After a failure RocksDB starts the threads itself, with ordinary priority.
+    START.call_once(|| drop(std::thread::Builder::new().spawn(start).map(std::thread::JoinHandle::join)));
+}
+
 fn database_options(options: RocksOptions) -> Options {
     let settings = [FILE_CHECKSUMS, NO_WRITE_GROUPS].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
@@ -219,7 +235,7 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_bytes_per_sync(1 << 20);
     // Otherwise one sync writes all of a large transaction at once, and the syncs of the Raft log wait behind it.
     db.set_wal_bytes_per_sync(1 << 20);
-    db.set_max_open_files(OPEN_FILES_AT_MOST);
+    db.set_max_open_files(options.open_files);
     db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, log_message));
     db.set_stats_dump_period_sec(0);
     db.set_paranoid_checks(true);
@@ -258,6 +274,10 @@ fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
         options = options.get_options_from_string(REWRITE_LATE).expect("RocksDB has the option");
     }
     if matches!(cf, None | Some(Cf::Data)) {
+        // The filters of a large table do not fit into the block cache. In partitions, a miss reads 4 KiB of one
+        // instead of megabytes.
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_partition_filters(true);
         // SST files record this name, and RocksDB ignores the prefix filter of a file with another name.
         let groups =
             SliceTransform::create("flaredb.KeyGroup.8", key_prefix, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
@@ -677,7 +697,7 @@ mod tests {
     use super::*;
 
     fn small() -> RocksOptions {
-        RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 }
+        RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 }
     }
 
     #[test]
@@ -723,6 +743,57 @@ mod tests {
             assert_eq!(engine.db.property_int_value_cf(engine.cf_handle(Cf::Data).unwrap(), property), Ok(Some(0)));
         }
         assert_eq!(files(), ingested);
+    }
+
+    #[test]
+    fn a_damaged_block_of_runs_fails_the_reads_of_its_locks_only() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), small()).unwrap();
+        let key = |table, row: u8| [&proto::keyspace::index_prefix(1, table, 0)[..], &[row]].concat();
+        let mut noise = std::iter::successors(Some(1u32), |n| Some(n.wrapping_mul(1_664_525).wrapping_add(1)));
+        for table in 100..109 {
+            // A run of this size is a block of its own.
+            let value = Vec::from_iter(noise.by_ref().take(20 << 10).map(|n| n.to_be_bytes()[0]));
+            let run =
+                crate::engine::run::pack([0; 16], b"h", &[[&key(table, 1), &value], [&key(table, 2), b""]]).unwrap();
+            engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Lock, run.key, run.record)] }).unwrap();
+        }
+        engine.db.flush_cf(engine.cf_handle(Cf::Lock).unwrap()).unwrap();
+        let path = directory.path().join(engine.db.live_files().unwrap()[0].name.trim_start_matches('/'));
+        drop(engine);
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(&path, bytes).unwrap();
+
+        let snapshot = RocksEngine::open(directory.path(), small()).unwrap().snapshot();
+        let has_lock = |table| {
+            let (mut runs, key) = (crate::engine::run::RunLookup::new(&*snapshot), key(table, 1));
+            Ok(runs.find(&key)?.is_some() || snapshot.get(Cf::Lock, &key)?.is_some())
+        };
+        assert!(matches!(has_lock(104), Err(EngineError::Corrupt(_))));
+        assert_eq!([100, 108].map(has_lock), [Ok(true), Ok(true)]);
+    }
+
+    #[test]
+    fn partitioned_filters_hide_no_version_of_a_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), small()).unwrap();
+        let key = |row: u32, version: u64| [&row.to_be_bytes()[..], &version.to_be_bytes()].concat();
+        let rows = || (0..60_000).step_by(2);
+        let records = || rows().flat_map(|row| [1, 3].map(|version| key(row, version)));
+        engine
+            .ingest_file(Cf::Data, engine.sorted_file(&|put| records().try_for_each(|key| put(&key, b""))).unwrap())
+            .unwrap();
+        let snapshot = engine.snapshot();
+        let first_from = |row, version| {
+            let mut cursor = snapshot.group_cursor(&key(row, 0), &key(row + 1, 0));
+            cursor.seek(&key(row, version)).unwrap().then(|| cursor.key().to_vec())
+        };
+        for row in rows() {
+            let found = [first_from(row, 0), first_from(row, 2), first_from(row, 4), first_from(row + 1, 0)];
+            assert_eq!(found, [Some(key(row, 1)), Some(key(row, 3)), None, None]);
+        }
     }
 
     #[test]

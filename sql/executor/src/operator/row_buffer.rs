@@ -26,8 +26,9 @@ pub(super) const BATCH_BYTES: usize = 2 << 20;
 #[derive(Default)]
 pub(super) struct RowBuffer {
     input: Input,
-    /// The rows that were read ahead, each as the values of the input's [`Node::output`] columns.
-    rows: VecDeque<Vec<Value>>,
+    /// The values of the input's [`Node::output`] columns in the rows that were read ahead, row after row.
+    values: VecDeque<Value>,
+    row_count: usize,
     /// The error that stopped the read-ahead. It is returned after the buffered rows have been processed.
     error: Option<SqlError>,
     /// The row that the input returned last. It is saved here while a buffered or rechecked row occupies the input's
@@ -38,22 +39,22 @@ pub(super) struct RowBuffer {
 impl RowBuffer {
     pub fn rescan(&mut self, demand: Demand) {
         self.input.rescan(demand);
-        self.rows.clear();
-        (self.error, self.last) = (None, None);
+        self.values.clear();
+        (self.row_count, self.error, self.last) = (0, None, None);
     }
 
     /// Returns the number of buffered rows.
     pub fn len(&self) -> usize {
-        self.rows.len()
+        self.row_count
     }
 
     /// Reads up to `count` rows ahead. Does nothing while buffered rows remain.
     pub fn fill(&mut self, input: &Node, execution: &mut Execution, count: usize) {
-        if !self.rows.is_empty() || self.error.is_some() {
+        if self.row_count > 0 || self.error.is_some() {
             return;
         }
         let mut bytes = 0;
-        while self.rows.len() < count && bytes < BATCH_BYTES {
+        while self.row_count < count && bytes < BATCH_BYTES {
             let Some(row_bytes) = self.read_ahead(input, execution) else { return };
             bytes += row_bytes;
         }
@@ -66,7 +67,8 @@ impl RowBuffer {
         if self.error.is_some() || !self.read(input, execution).map_err(|error| self.error = Some(error)).ok()? {
             return None;
         }
-        self.rows.push_back(execution.values(&input.output).cloned().collect());
+        self.values.extend(execution.values(&input.output).cloned());
+        self.row_count += 1;
         Some(execution.values(&input.output).map(eval::value_bytes).sum())
     }
 
@@ -76,8 +78,9 @@ impl RowBuffer {
     }
 
     /// Replaces the last buffered row by an error, which ends the input.
-    pub fn fail_last(&mut self, error: SqlError) {
-        self.rows.pop_back();
+    pub fn fail_last(&mut self, input: &Node, error: SqlError) {
+        self.row_count -= 1;
+        self.values.truncate(self.row_count * input.output.len());
         self.error = Some(error);
     }
 
@@ -89,20 +92,22 @@ impl RowBuffer {
 
     /// Returns the value of `column` in the buffered row at index `row`.
     pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
-        input.output.iter().position(|candidate| *candidate == column).map_or(&Value::Null, |at| &self.rows[row][at])
+        let at = input.output.iter().position(|candidate| *candidate == column);
+        at.map_or(&Value::Null, |at| &self.values[row * input.output.len() + at])
     }
 
     /// Loads a buffered row into the registers (value slots) without removing it from the buffer.
     pub fn peek(&self, input: &Node, row: usize, execution: &mut Execution) {
-        execution.assign(&input.output, self.rows[row].iter().cloned());
+        execution.assign(&input.output, self.values.range(row * input.output.len()..).cloned());
     }
 
     /// Loads the next row into the registers (value slots). Returns `false` at the end.
     pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let Some(row) = self.rows.pop_front() else {
+        if self.row_count == 0 {
             return self.error.take().map_or_else(|| self.read(input, execution), Err);
-        };
-        execution.assign(&input.output, row);
+        }
+        self.row_count -= 1;
+        execution.assign(&input.output, std::iter::from_fn(|| self.values.pop_front()));
         execution.tick().map(|()| true)
     }
 
@@ -172,6 +177,11 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
 /// Decodes the values of a [`RowIdentity`]'s registers (value slots) into the row's table OID and storage key. Returns
 /// `None` if they are NULL because an outer join found no row.
 pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
+    borrowed_row_address(table_oid, key).map(|(oid, key)| (oid, Bytes::copy_from_slice(key)))
+}
+
+/// Like [`row_address`], without a copy of the key.
+pub(super) fn borrowed_row_address<'v>(table_oid: &Value, key: &'v Value) -> Option<(u32, &'v [u8])> {
     let Value::Bytea(key) = key else { return None };
-    Some((table_oid.as_oid()?, Bytes::copy_from_slice(key)))
+    Some((table_oid.as_oid()?, key))
 }

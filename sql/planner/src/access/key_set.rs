@@ -32,7 +32,7 @@ pub(super) struct KeySetPath<'a> {
     /// The estimated cost of collecting the row keys from the indexes, in microseconds. It excludes the first network
     /// round trip.
     pub cost: f64,
-    used_conditions: Vec<&'a Expr>,
+    pub used_conditions: Vec<&'a Expr>,
 }
 
 impl<'a> ScanPlanner<'a> {

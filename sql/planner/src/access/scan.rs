@@ -19,6 +19,7 @@ use super::{
     AccessCatalog, Condition, Path, PathRequest, TableRelation,
     bounds::{IndexClause, IndexMatch, contains_by_address},
     index::{self, Index, IndexOrder, InvertedIndex},
+    key_set::KeySetPath,
     nearest,
 };
 use crate::{
@@ -42,6 +43,10 @@ const ENTRY_BYTES: f64 = 40.0;
 const CHEAP_CALLS: u64 = 10;
 /// Up to this many rows, sorting the keys that an index has found costs next to nothing beside fetching the rows.
 const FEW_ROWS: f64 = 1000.0;
+/// From this many rows on, it pays to fetch the rows that an index has found in key order.
+const MANY_ROWS: f64 = 10_000.0;
+/// The cost of such a fetch, relative to one in random order. Neighbouring rows share blocks and requests.
+const SORTED_FETCH_SHARE: f64 = 0.8;
 
 /// The planner's view of one scanned table or leaf partition: its columns, indexes and estimates.
 pub(super) struct StoredTable {
@@ -252,6 +257,20 @@ impl<'a> ScanPlanner<'a> {
         GET + self.table.estimate.row_bytes * BYTE
     }
 
+    /// Returns the cost of reading one row of `set`. Many rows are cheaper in key order, and more so as a range.
+    fn sorted_fetch_cost(&self, set: &KeySetPath) -> f64 {
+        if set.rows < MANY_ROWS {
+            return self.fetch_cost();
+        }
+        let (estimate, cost) = (&self.table.estimate, self.fetch_cost() * SORTED_FETCH_SHARE);
+        let density = (self.may_sample && KeySet::may_read_ranges(&self.table.table))
+            .then(|| estimate.density(&set.used_conditions, self.catalog.estimator(), self.catalog.runtime()));
+        match density.flatten().filter(|density| density * KeySet::MAX_ROWS_PER_KEY as f64 >= 1.0) {
+            Some(density) => cost.min((SCAN_ROW + estimate.row_bytes * BYTE) / density),
+            None => cost,
+        }
+    }
+
     /// Returns the columns that a scan with this filter must decode.
     fn needed_columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
         let is_read = move |id: &ColumnId| {
@@ -416,7 +435,7 @@ impl<'a> ScanPlanner<'a> {
         let (set, tests) =
             (self.cheapest_key_set()?, self.conditions.iter().map(|condition| condition.cost).sum::<f64>());
         let startup = 2.0 * ROUND_TRIP + set.cost;
-        let total = startup + set.rows.max(self.rows) * (self.fetch_cost() + tests);
+        let total = startup + set.rows.max(self.rows) * (self.sorted_fetch_cost(&set) + tests);
         let estimate = Estimate { rows: self.rows, width: 0.0, startup, total };
         Some(ScanCandidate {
             access: Access::KeySet(set.set),

@@ -31,6 +31,8 @@ const MAX_SAMPLED_CALLS: f64 = 32.0;
 const SLOW_SAMPLE_ROWS: usize = 100;
 /// The average column width in bytes above which a condition on the column counts as slow to evaluate on the sample.
 const SLOW_WIDTH: f64 = 100.0;
+/// With fewer matching rows than this, the sample says nothing about how close together such rows lie.
+const MIN_DENSITY_HITS: usize = 8;
 
 /// The results of testing one condition on the leading rows of a table's sample: `true` for each row that passes.
 type SampleMatches = Rc<[bool]>;
@@ -123,6 +125,21 @@ impl TableEstimate {
         // estimate but never raise it, because a plan made for many rows is far too slow for executions that match few.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
+    }
+
+    /// Returns the share of the rows that satisfy `conditions` in the parts of the table where such rows lie. That is
+    /// how often a matching row of the sample is followed by another in key order. Returns `None` if the sample cannot
+    /// tell.
+    pub fn density(&self, conditions: &[&Expr], estimator: &Estimator, runtime: &Runtime) -> Option<f64> {
+        let drawn = self.statistics.as_ref()?.drawn;
+        let (mut is_match, stride) = (vec![true; drawn], coprime_stride(drawn));
+        for condition in conditions {
+            let matches = self.sample_matches(condition, estimator, runtime).filter(|found| found.len() == drawn)?;
+            matches.iter().enumerate().for_each(|(number, is_met)| is_match[number * stride % drawn] &= is_met);
+        }
+        let hits = is_match.iter().filter(|is_met| **is_met).count();
+        let pairs = is_match.windows(2).filter(|pair| pair[0] && pair[1]).count();
+        (hits >= MIN_DENSITY_HITS).then(|| pairs as f64 / hits as f64)
     }
 
     fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<SampleMatches> {

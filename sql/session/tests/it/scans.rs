@@ -92,3 +92,37 @@ async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
         assert_eq!(plans.iter().any(|line| line.contains("$1")), is_adopted, "{plans:#?}");
     }
 }
+
+/// Rows that an index finds close together are read by a scan. Adding 0 to a column keeps its index out.
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_lie_together_are_found_by_their_index() {
+    let local = local();
+    let mut session = connect(&node(&local).await);
+    let setup = "CREATE TABLE job (id bigint PRIMARY KEY, at int, spread int, n int);
+        INSERT INTO job SELECT n, n, n * 7919 % 40000, n FROM generate_series(1, 40000) n;
+        CREATE INDEX ON job (at); CREATE INDEX ON job (spread)";
+    rows(&mut session, setup).await.expect("the tables are made");
+    rows(&mut session, "ANALYZE").await.expect("the tables are sampled");
+    for (condition, count) in [("at <= 12000", 12_000), ("spread < 12000", 40_000)] {
+        let explain = format!("BEGIN; EXPLAIN (ANALYZE, COSTS OFF) DELETE FROM job WHERE {condition}; ROLLBACK");
+        let plan = rows(&mut session, &explain).await.expect(condition).concat();
+        assert_eq!(rows_read(&plan), count, "{plan:#?}");
+    }
+    let own_writes = "BEGIN; DELETE FROM job WHERE id % 5 = 0 AND id < 3000; UPDATE job SET n = -n WHERE id % 50 = 1";
+    for step in ["SELECT", own_writes, "COMMIT"] {
+        rows(&mut session, step).await.expect(step);
+        for (column, test) in [
+            ("at", "BETWEEN 900 AND 2500"),
+            ("at", "< 11000"),
+            ("at", "< 1500 OR id BETWEEN 1000 AND 2000 OR spread = 7"),
+            ("spread", "< 600 OR at > 39000"),
+        ] {
+            let query = |subject: String| format!("SELECT t::text FROM job t WHERE {subject} {test}");
+            let mut answers = Vec::new();
+            for sql in [query(column.into()), query(format!("{column} + 0"))] {
+                answers.push(std::collections::BTreeSet::from_iter(rows(&mut session, &sql).await.expect(&sql)));
+            }
+            assert!(answers[0].len() > 200 && answers[0] == answers[1], "{step}: {column} {test}");
+        }
+    }
+}

@@ -25,8 +25,8 @@ pub const FIRST_BATCH_ROWS: usize = 256;
 /// The factor by which each batch is larger than the one before.
 const BATCH_GROWTH: usize = 4;
 /// Maximum number of rows in a batch. The stores also limit the bytes of each scan response.
-const MAX_BATCH_ROWS: usize = 8192;
-/// Maximum number of keys or spans in one read call.
+pub const MAX_BATCH_ROWS: usize = 8192;
+/// Maximum number of keys or spans in one read call, unless the first cursor alone wants more keys.
 const MAX_KEYS: usize = 1024;
 /// Target size of one read by keys, in bytes. The number of keys follows from the average width of earlier rows.
 const GET_BYTES: usize = 4 << 20;
@@ -226,7 +226,8 @@ impl IndexRead<'_> {
     /// `row_bytes` is the average row size, which this function updates; pass 0 at first. Fails with XX001 for an index
     /// entry without a row.
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
-        let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
+        let key_limit = MAX_KEYS.max(cursors[0].batch_rows);
+        let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, key_limit));
         let mut batch = KeyBatch::default();
         if cursors[0].keys.is_empty() {
             if !cursors[0].has_entry() {

@@ -48,8 +48,7 @@ const TAG_LEN: usize = size_of::<u64>();
 /// Updates and deletes of existing rows, without their index entries.
 #[derive(Default)]
 pub struct RowBatch {
-    rows: SortedRunBuilder,
-    scratch: Vec<u8>,
+    rows: KeySorter,
 }
 
 /// A [`RowBatch`] on its way to the stores.
@@ -63,19 +62,24 @@ impl RowBatch {
         let write = SortedWrite { kind, tag: position as u64, value: value.unwrap_or_default() };
         let fits = write.value.len() <= MAX_ROW_BYTES;
         if fits {
-            self.rows.push(key, write.encode(&mut self.scratch));
+            self.rows.push(key, write);
         }
         fits
     }
 
     /// Whether no row was added.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows.chunk.is_empty()
+    }
+
+    /// Whether a row was added after one with a higher key.
+    pub fn is_unordered(&self) -> bool {
+        self.rows.is_unordered
     }
 
     /// Starts to write the rows, which were read at `seen_ts`.
     pub async fn send(self, txn: &Txn, seen_ts: Timestamp) -> SqlResult<RowBatchInFlight> {
-        Ok(RowBatchInFlight(txn.send_sorted(self.rows.sort()?, seen_ts, LockOrder::Ascending).await?))
+        Ok(RowBatchInFlight(txn.send_sorted(self.rows.chunk.sort()?, seen_ts, LockOrder::Ascending).await?))
     }
 }
 
@@ -125,6 +129,9 @@ pub struct RunWriter {
     space: SpillSpace,
     /// The sorter of the new rows, then those of the new and of the deleted entries of each index.
     sorters: Vec<KeySorter>,
+    /// The bytes that each sorter may hold.
+    sorter_bytes: usize,
+    indexed_columns: Vec<bool>,
     part_in_flight: Option<Arc<SortedPart>>,
     has_rows: bool,
     /// Fewer keys than this go through the transaction's buffer, unless it has spilled anyway.
@@ -146,8 +153,14 @@ impl RunWriter {
         tracing::trace!(write_path = "sorted writes");
         let entries = target.indexes.iter().flat_map(|index| [index.descriptor.unique, false]);
         let may_repeat = [target.table.primary_key.is_some()].into_iter().chain(entries);
+        let sorters =
+            Vec::from_iter(may_repeat.map(|has_tagged_keys| KeySorter { has_tagged_keys, ..KeySorter::default() }));
+        let mut indexed_columns = vec![false; target.table.columns.len()];
+        target.indexes.iter().flat_map(IndexCodec::input_columns).for_each(|at| indexed_columns[at] = true);
         Some(RunWriter {
-            sorters: may_repeat.map(|has_tagged_keys| KeySorter { has_tagged_keys, ..KeySorter::default() }).collect(),
+            sorter_bytes: SORT_BYTES / sorters.len(),
+            sorters,
+            indexed_columns,
             txn: txn.clone(),
             target,
             locking: locking.clone(),
@@ -191,6 +204,11 @@ impl RunWriter {
     /// Returns the stored value of a new row version.
     pub fn encode_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         self.target.codec.stamped_value(row, Xmin::of_writer(&self.txn))
+    }
+
+    /// Returns for each column whether [`RunWriter::delete_entries`] reads it.
+    pub fn indexed_columns(&self) -> &[bool] {
+        &self.indexed_columns
     }
 
     /// Deletes the index entries of a deleted row.
@@ -243,7 +261,7 @@ impl RunWriter {
     }
 
     fn chunk_bytes(&self, sorter: &KeySorter) -> usize {
-        (SORT_BYTES / self.sorters.len()).min(if sorter.is_unordered { CHUNK_BYTES } else { PART_BYTES })
+        self.sorter_bytes.min(if sorter.is_unordered { CHUNK_BYTES } else { PART_BYTES })
     }
 
     /// Moves the keys of full indexes to the stores or to a temporary file.

@@ -15,7 +15,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Corrupts the last user table record in a data directory that no process has open. Returns its key in hex.
 fn rot(data_dir: &std::path::Path) -> String {
-    let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
+    let options =
+        RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
     let engine = RocksEngine::open(&data_dir.join("state"), options).expect("the process is gone");
     let first = keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE);
     let snapshot = engine.snapshot();

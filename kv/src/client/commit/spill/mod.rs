@@ -45,8 +45,8 @@ use parking_lot::Mutex;
 use proto::{
     KeyRange, Timestamp, keyspace,
     wire::{
-        DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, OwnWrites, PrewriteRequest, ResolveRequest,
-        RollbackRequest, kv_request::Body, kv_response,
+        DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, OwnWrites, PrewriteRequest, PrewriteResponse,
+        ResolveRequest, RollbackRequest, kv_request::Body, kv_response,
     },
 };
 
@@ -54,12 +54,13 @@ use super::{CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, S
 use crate::{
     Error, Reply,
     client::{
-        Client, CommitOptions,
+        Client, CommitOptions, Route,
         backoff::{Backoff, MANY_KEYS, write_timeout},
         buffer::{self, Buffer, BufferLookup},
         commit,
         locks::{held_locks::LockToVerify, resolver::LockResolveState},
         read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
+        route::{AttemptOutcome, Deadline},
         serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
         txn::{Inner, Txn},
         undo_marks::UndoMark,
@@ -120,6 +121,17 @@ struct SpilledLocksGuard {
     /// Whether another transaction has removed the primary lock.
     is_primary_lost: AtomicBool,
     is_resolved: AtomicBool,
+    /// Whether the store that answered last has asked for small requests.
+    is_paced: AtomicBool,
+}
+
+/// The result of sending a prewrite once.
+enum PrewriteAttempt {
+    Answered(PrewriteResponse),
+    /// The request must be sent again. If its reply `is_lost`, the store may still execute it.
+    Retry {
+        is_lost: bool,
+    },
 }
 
 /// The spilled writes that a scan sees: those that its transaction made before the scan.
@@ -456,6 +468,7 @@ impl SpillState {
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(false),
             is_resolved: AtomicBool::new(false),
+            is_paced: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&hold);
         let (clock, pause) = (client.inner.clock.clone(), client.inner.config.lock_ttl / 3);
@@ -549,16 +562,8 @@ impl SpilledLocksGuard {
             let route = client.locate(&first.key, deadline).await?;
             let inside = mutations.partition_point(|mutation| route.region.range.contains(&mutation.key)).max(1);
             let request = PrewriteRequest { mutations: mutations[..inside].to_vec(), ..self.prewrite_request(part) };
-            let attempt = client
-                .send_once(&route, Body::Prewrite(request), write_timeout(inside, backoff.attempt_timeout()), deadline)
-                .await;
-            if inside >= MANY_KEYS {
-                deadline = client.renew_deadline(deadline, &attempt, &backoff);
-            }
-            let Some(reply) = client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
-            let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-                return Err(wrong_answer("prewrite"));
-            };
+            let attempt = self.try_prewrite(&route, request, inside, &mut backoff, &mut deadline).await?;
+            let PrewriteAttempt::Answered(response) = attempt else { continue };
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
                     mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
@@ -572,6 +577,31 @@ impl SpilledLocksGuard {
             }
         }
         Ok(())
+    }
+
+    /// Sends a prewrite of `key_count` keys once. After a failure that can be retried, it also waits for the back-off.
+    async fn try_prewrite(
+        &self,
+        route: &Route,
+        request: PrewriteRequest,
+        key_count: usize,
+        backoff: &mut Backoff,
+        deadline: &mut Deadline,
+    ) -> Result<PrewriteAttempt, Error> {
+        let (client, timeout) = (&self.client, write_timeout(key_count, backoff.attempt_timeout()));
+        let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
+        let is_lost = matches!(attempt, AttemptOutcome::Lost(_));
+        if key_count >= MANY_KEYS {
+            *deadline = client.renew_deadline(*deadline, &attempt, backoff);
+        }
+        match client.finish_attempt(attempt, backoff, *deadline).await?.map(|reply| reply.response.body) {
+            None => Ok(PrewriteAttempt::Retry { is_lost }),
+            Some(Some(kv_response::Body::Prewrite(response))) => {
+                self.is_paced.store(response.is_paced, Ordering::Relaxed);
+                Ok(PrewriteAttempt::Answered(response))
+            }
+            Some(_) => Err(wrong_answer("prewrite")),
+        }
     }
 
     async fn drop_generations(&self, keep: u64, spill: u64) -> Result<(), Error> {
@@ -696,6 +726,7 @@ impl Drop for SpilledLocksGuard {
             is_primary_written: AtomicBool::new(false),
             is_primary_lost: AtomicBool::new(true),
             is_resolved: AtomicBool::new(true),
+            is_paced: AtomicBool::new(false),
         };
         let spawn = self.client.inner.spawn.clone();
         let task = async move {

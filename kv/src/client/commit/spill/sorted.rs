@@ -1,6 +1,6 @@
 //! Sends sorted writes ([`crate::txn::sorted_writes`]) as a part of a large transaction, without buffering them.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -8,20 +8,22 @@ use parking_lot::Mutex;
 use proto::{
     Timestamp,
     version::Feature,
-    wire::{PrewriteRequest, SortedWrites, kv_request::Body, kv_response},
+    wire::{PrewriteRequest, SortedWrites},
 };
 
-use super::{MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, SpillBatch, SpilledLocksGuard};
+use super::{MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, PrewriteAttempt, SpillBatch, SpilledLocksGuard};
 use crate::{
     Client, Error, SortedRun, SortedRunBuilder, Txn,
     client::{
-        backoff::{Backoff, MANY_KEYS, write_timeout},
+        backoff::Backoff,
         locks::resolver::{SWEEP, TxnOutcome},
-        read::{unexpected_key_error, wrong_answer},
-        route::AttemptOutcome,
+        read::unexpected_key_error,
     },
     error::KeyErrorClass,
 };
+
+/// The bytes of one request to a store that also serves short transactions, whose log writes wait for it.
+const PACED_REQUEST_BYTES: usize = 64 << 10;
 
 /// Sorted writes on their way to the stores; see [`Txn::send_sorted`].
 pub struct SortedPart {
@@ -128,23 +130,19 @@ impl SpilledLocksGuard {
         while let Some(first) = rows.first_key() {
             let route = client.locate(first, deadline).await?;
             let end = &route.region.range.end;
-            let (inside, rest) =
-                rows.split(|key, bytes| bytes <= MAX_REQUEST_BYTES && (end.is_empty() || *key < **end));
+            let max_bytes = if self.is_paced.load(Ordering::Relaxed) { PACED_REQUEST_BYTES } else { MAX_REQUEST_BYTES };
+            let (inside, rest) = rows.split(|key, bytes| bytes <= max_bytes && (end.is_empty() || *key < **end));
             let count = inside.rows().count();
             writes.rows = inside.bytes().clone();
             let request = PrewriteRequest { sorted: Some(Box::new(writes.clone())), ..self.prewrite_request(batch) };
-            let timeout = write_timeout(count, backoff.attempt_timeout());
-
-            let attempt = client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
-            if let AttemptOutcome::Lost(_) = attempt {
-                max_lost_key = max_lost_key.max(inside.last_key().unwrap_or_default().to_vec());
-            }
-            if count >= MANY_KEYS {
-                deadline = client.renew_deadline(deadline, &attempt, &backoff);
-            }
-            let Some(reply) = client.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
-            let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
-                return Err(wrong_answer("prewrite"));
+            let response = match self.try_prewrite(&route, request, count, &mut backoff, &mut deadline).await? {
+                PrewriteAttempt::Answered(response) => response,
+                PrewriteAttempt::Retry { is_lost } => {
+                    if is_lost {
+                        max_lost_key = max_lost_key.max(inside.last_key().unwrap_or_default().to_vec());
+                    }
+                    continue;
+                }
             };
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 // A skipped key has no lock that would stop a late request from writing it behind the caller's back.

@@ -88,7 +88,7 @@ impl ModifyTableCall<'_, '_> {
     /// locks.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
-        if self.state.locks.has_spilled_since_request() {
+        if !self.state.locks.ahead.is_empty() && self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
         if self.state.row_number > 1

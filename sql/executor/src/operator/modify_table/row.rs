@@ -106,8 +106,8 @@ impl<'a> ModifyTableCall<'a, '_> {
                 Some(action) => &action.command,
             };
             let table = self.result_table(oid)?;
-            let (old, new) = match prepared_row.take() {
-                Some(row) => (row.change.old, Some(row.change.row)),
+            let (old, new) = match prepared_row.take().and_then(|row| row.update) {
+                Some(change) => (change.old, Some(change.row)),
                 None => (self.stored_row(&table, &key, value)?, None),
             };
             self.note_unlocked(&key);

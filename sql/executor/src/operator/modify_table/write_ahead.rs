@@ -16,16 +16,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use catalog::error::SqlResult;
-use pg::{Operation, RowCheck, WriteKind};
+use catalog::{error::SqlResult, types::Datum};
+use pg::{Operation, RowCheck, Value, WriteKind};
 use planner::plan::{ModifyTable, OldRow, Plan, ResultTable, WriteCommand};
 use table::{
+    codec::row::StoredValue,
     dead_rows::is_dead,
     write::{RowBatch, RowBatchInFlight, RunWriter, target::Change},
 };
 
 use super::{ModifyTableCall, clause::WrittenRow, row::row_bytes};
-use crate::operator::row_buffer::{BATCH_ROWS, row_address};
+use crate::{
+    execution::Execution,
+    operator::row_buffer::{BATCH_ROWS, borrowed_row_address},
+};
 
 /// A statement reads its rows in batches after this many times [`kv::Client::min_run_keys`] rows.
 const START_FACTOR: usize = 2;
@@ -35,11 +39,11 @@ const BATCH_BYTES: (usize, usize) = (4 << 20, 24 << 20);
 /// The bytes of index entries that all partitions together may hold in memory.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
 
-/// An input row whose new version is computed.
+/// An input row whose write is computed.
 pub(super) struct PreparedRow {
     table: Arc<ResultTable>,
-    /// For a delete, `row` is empty.
-    pub change: Change,
+    /// `None` for a delete, whose row is decoded only once it is written.
+    pub update: Option<Change>,
     pub is_written: bool,
 }
 
@@ -54,6 +58,8 @@ pub(super) struct WriteAhead {
     next_batch: (PreparedRows, RowBatch),
     /// The writer of each table, by OID; `None` for a table that has declined.
     writers: BTreeMap<u32, Option<RunWriter>>,
+    /// The buffer into which deleted rows are decoded.
+    deleted_row: Vec<Datum>,
 }
 
 /// Returns whether nothing in the statement can notice that rows are computed and written early.
@@ -64,6 +70,15 @@ fn is_eligible(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
         && matches!(node.old_row, OldRow::Stored { .. })
         && !(effects.is_observed || (effects.is_volatile && has_late_calls))
         && super::takes_no_locks(node, plan))
+}
+
+/// Returns the key and the stored value of the current input row. They are empty if it has no stored row.
+fn stored_key_and_value<'e>(node: &ModifyTable, execution: &'e Execution) -> (&'e [u8], &'e [u8]) {
+    let OldRow::Stored { row, value, .. } = &node.old_row else { return Default::default() };
+    match (execution.get(row.key), execution.get(*value)) {
+        (Value::Bytea(key), Value::Bytea(value)) => (key, value),
+        _ => Default::default(),
+    }
 }
 
 impl ModifyTableCall<'_, '_> {
@@ -121,9 +136,11 @@ impl ModifyTableCall<'_, '_> {
         if self.may_spill_early() {
             return txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys();
         }
-        let entry_count = |PreparedRow { table, change, .. }: &PreparedRow| match self.node.kind {
-            WriteKind::Delete => table.target.indexes.len(),
-            _ => 2 * table.target.indexes.iter().filter(|index| index.is_affected(&change.old, &change.row)).count(),
+        let entry_count = |PreparedRow { table, update, .. }: &PreparedRow| match update {
+            None => table.target.indexes.len(),
+            Some(change) => {
+                2 * table.target.indexes.iter().filter(|index| index.is_affected(&change.old, &change.row)).count()
+            }
         };
         rows.iter().flatten().map(|row| 1 + entry_count(row)).sum::<usize>() >= txn.client().large_txn_keys()
     }
@@ -155,17 +172,16 @@ impl ModifyTableCall<'_, '_> {
             let row = match self.prepare_row(rows.len(), &mut batch, &mut keys) {
                 Ok(row) => row,
                 Err(error) => {
-                    self.state.rows.fail_last(error);
+                    self.state.rows.fail_last(input, error);
                     break;
                 }
             };
-            if let (Some(Some(last)), Some(row)) = (rows.back(), &row)
-                && row.change.old_key < last.change.old_key
-            {
+            if batch.is_unordered() {
                 limit = BATCH_BYTES.1;
             }
-            bytes +=
-                input_bytes + row.as_ref().map_or(0, |row| row_bytes(&row.change.old) + row_bytes(&row.change.row));
+            let update = row.as_ref().and_then(|row| row.update.as_ref());
+            bytes += input_bytes + size_of_val(&row) + input.output.len() * size_of::<Value>();
+            bytes += update.map_or(0, |change| row_bytes(&change.old) + row_bytes(&change.row));
             rows.push_back(row);
         }
         self.state.rows.end_read_ahead(input, self.execution);
@@ -180,22 +196,27 @@ impl ModifyTableCall<'_, '_> {
         keys: &mut Option<HashSet<Bytes>>,
     ) -> SqlResult<Option<PreparedRow>> {
         let OldRow::Stored { row: identity, value, .. } = &self.node.old_row else { return Ok(None) };
-        let address = row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key));
+        let address = borrowed_row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key));
         let Some((oid, key)) = address.filter(|(_, key)| !is_dead(key)) else { return Ok(None) };
-        let (table, is_first) = (self.result_table(oid)?, keys.as_mut().is_none_or(|keys| keys.insert(key.clone())));
-        let old = self.stored_row(&table, &key, *value)?;
+        let is_first = keys.as_mut().is_none_or(|keys| keys.insert(Bytes::copy_from_slice(key)));
+        let table = self.result_table(oid)?;
         let may_write = is_first && self.run_writer(&table).is_some();
         let Some(WriteCommand::Update(assignments)) = self.node.actions.first().map(|action| &action.command) else {
-            let is_written = may_write
-                && self.check_policy(RowCheck::BeforeDelete, &table, &old).is_ok()
-                && batch.push(position, &key, None);
-            return Ok(Some(PreparedRow { table, change: Change { old_key: key, old, row: Vec::new() }, is_written }));
+            let is_written = may_write && batch.push(position, self.old_key(), None);
+            return Ok(Some(PreparedRow { table, update: None, is_written }));
         };
+        let key = Bytes::copy_from_slice(self.old_key());
+        let old = self.stored_row(&table, &key, *value)?;
         let mut change = self.evaluate_set_list(&table, key, old, assignments)?;
         // A row that fails a check, or leaves its partition, meets that again in the ordinary steps.
         let new_value = if may_write { self.checked_value(&table, &mut change).ok().flatten() } else { None };
         let is_written = new_value.is_some_and(|value| batch.push(position, &change.old_key, Some(&value)));
-        Ok(Some(PreparedRow { table, change, is_written }))
+        Ok(Some(PreparedRow { table, update: Some(change), is_written }))
+    }
+
+    /// Returns the key of the current input row.
+    fn old_key(&self) -> &[u8] {
+        stored_key_and_value(self.node, self.execution).0
     }
 
     /// Completes and checks an updated row. Returns its stored value, unless one of its unique keys changes.
@@ -219,27 +240,39 @@ impl ModifyTableCall<'_, '_> {
         self.write_ahead().writers.entry(table.oid).or_insert_with(new).as_mut()
     }
 
-    /// Runs the steps that follow the write of a row.
-    pub(super) fn complete_written_row(&mut self, PreparedRow { table, change, .. }: PreparedRow) -> SqlResult<()> {
-        let (runtime, backend, is_delete) =
-            (self.execution.runtime, self.execution.backend, self.node.kind == WriteKind::Delete);
-        let writer = self.run_writer(&table).expect("the table of a written row has a writer");
-        if is_delete {
-            writer.delete_entries(&change.old_key, &change.old, runtime)
-        } else {
-            writer.update_entries(&change, runtime)
-        }?;
+    /// Runs the steps that follow the write of the current input row.
+    pub(super) fn complete_written_row(&mut self, PreparedRow { table, update, .. }: PreparedRow) -> SqlResult<()> {
+        let (node, runtime, backend) = (self.node, self.execution.runtime, self.execution.backend);
+        let write_ahead = self.state.write_ahead.as_mut().expect("a written row was written ahead");
+        let writer = write_ahead.writers.get_mut(&table.oid).and_then(Option::as_mut).expect("its table has a writer");
+        let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row);
+        match &update {
+            Some(change) => writer.update_entries(change, runtime)?,
+            None => {
+                let (key, value) = stored_key_and_value(node, self.execution);
+                let is_read = node.returning.is_some() || node.effects.has_triggers || node.effects.queues_events;
+                let columns = (!is_read).then(|| writer.indexed_columns());
+                deleted_row.clear();
+                deleted_row.resize_with(table.table().columns.len(), Datum::default);
+                table.target.codec.decode_into(key, StoredValue::Lent(value), columns, &mut deleted_row)?;
+                writer.delete_entries(key, &deleted_row, runtime)?;
+            }
+        }
         if writer.is_full() {
             self.spill_buffer()?;
             self.run_writer(&table).map_or(Ok(()), |writer| backend.wait(writer.make_room())?)?;
         }
-        let (operation, new, row) = match is_delete {
-            true => (Operation::Delete, None, WrittenRow::Old(&table, &change.old)),
-            false => (Operation::Update, Some(&change.row[..]), WrittenRow::Stored(&table, &change.row)),
+        let (operation, rows, row) = match &update {
+            None => (Operation::Delete, [Some(&deleted_row[..]), None], WrittenRow::Old(&table, &deleted_row)),
+            Some(Change { old, row, .. }) => {
+                (Operation::Update, [Some(&old[..]), Some(&row[..])], WrittenRow::Stored(&table, row))
+            }
         };
         self.count_written_row(&table, operation, 0)?;
-        self.queue_events(&table, operation, [Some(&change.old), new], false)?;
-        self.finish_row(row, operation)
+        self.queue_events(&table, operation, rows, false)?;
+        self.finish_row(row, operation)?;
+        self.write_ahead().deleted_row = deleted_row;
+        Ok(())
     }
 
     /// Writes the index entries that are still waiting.

@@ -2,15 +2,22 @@
 //!
 //! An intersection may ignore an index that matches many rows, because the scan's filter rechecks every row anyway. A
 //! union sorts its keys, on disk if they do not fit in memory.
+//!
+//! Many keys that lie close together are read as one range, like the lossy pages of PostgreSQL's bitmaps. That is the
+//! usual case for an index whose order follows a serial key, and costs a fraction of a look-up for each key.
 
 use std::collections::BTreeSet;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use catalog::error::SqlResult;
-use planner::plan::{KeySpans, Scan, Spans};
+use planner::plan::{KeySet, KeySpans, Scan, Spans};
+use proto::KeyRange;
 use table::{
     codec::{IndexCodec, TableCodec, locator::Locator},
-    read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
+    read::{
+        bounds::prefix_end,
+        cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, MAX_BATCH_ROWS, Step},
+    },
     spill::Sorter,
 };
 
@@ -22,49 +29,94 @@ use crate::execution::{Execution, NodeRef};
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
 /// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
-/// The maximum number of row keys passed to one cursor.
-const CURSOR_KEYS: usize = 1024;
+/// Fewer keys than this are never read as a range.
+const MIN_RANGE_KEYS: usize = 256;
+/// The maximum number of keys in one range. The statement cannot be cancelled while they are counted.
+const MAX_RANGE_KEYS: usize = 1 << 18;
 
 /// A callback that receives a row key, and returns whether it wants more.
 type KeySink<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
 
 pub(super) struct SortedRowKeys {
     sorter: Sorter,
-    last: Bytes,
+    /// The lowest key that no cursor has covered; `None` at the end.
+    next_key: Option<Vec<u8>>,
     batch_rows: usize,
-    has_ended: bool,
+    /// Whether a cursor may also return the rows between the keys.
+    allows_ranges: bool,
 }
 
 impl SortedRowKeys {
-    /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch.
+    /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch. `is_rechecked` says
+    /// that the scan's filter rejects any other row.
     pub(super) fn collect(
         node: NodeRef<Scan>,
         spans: KeySpans,
-        batch_rows: usize,
+        (batch_rows, is_rechecked): (usize, bool),
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let mut counted = Vec::new();
         count_scans(&node, &spans, &mut counted, execution);
         let mut sorter = Sorter::new(&execution.state.spill, None);
         visit_row_keys(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
-        Ok(SortedRowKeys { sorter, last: Bytes::new(), batch_rows, has_ended: false })
+        // At SERIALIZABLE the rows between the keys would count as read, and could cause conflicts.
+        let allows_ranges =
+            is_rechecked && KeySet::may_read_ranges(&node.table) && !txn_of(node, execution).is_serializable();
+        let next_key = sorter.read()?.map(|(key, _)| key.to_vec());
+        Ok(SortedRowKeys { sorter, next_key, batch_rows, allows_ranges })
     }
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
     pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
-        let mut keys = Vec::new();
-        while !self.has_ended && keys.len() < CURSOR_KEYS {
+        let (mut keys, mut buffer) = (Vec::new(), BytesMut::new());
+        while keys.len() < MAX_BATCH_ROWS
+            && let Some(key) = &self.next_key
+        {
+            if buffer.capacity() < key.len() {
+                buffer = BytesMut::with_capacity(key.len() * (1 + keys.len()));
+            }
+            buffer.extend_from_slice(key);
+            keys.push(buffer.split().freeze());
+            self.advance()?;
+        }
+        let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
+        let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
+        if !self.allows_ranges || keys.len() < MIN_RANGE_KEYS || !are_dense(first, last, keys.len()) {
+            return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
+        }
+        let (mut last, mut count) = (last.to_vec(), keys.len());
+        while count < MAX_RANGE_KEYS
+            && let Some(key) = self.next_key.as_ref().filter(|key| are_dense(first, key, count + 1))
+        {
+            last.clone_from(key);
+            count += 1;
+            self.advance()?;
+        }
+        Ok(Some(IndexCursor::of_ranges(vec![KeyRange::new(first.clone(), prefix_end(&last))], batch_rows)))
+    }
+
+    /// Moves `next_key` to the next distinct key.
+    fn advance(&mut self) -> SqlResult<()> {
+        while let Some(current) = &mut self.next_key {
             match self.sorter.read()? {
-                Some((key, _)) if *key == *self.last => {}
+                Some((key, _)) if *key == **current => {}
                 Some((key, _)) => {
-                    self.last = Bytes::copy_from_slice(key);
-                    keys.push(self.last.clone());
+                    key.clone_into(current);
+                    break;
                 }
-                None => self.has_ended = true,
+                None => self.next_key = None,
             }
         }
-        Ok((!keys.is_empty()).then(|| IndexCursor::of_keys(keys, std::mem::replace(&mut self.batch_rows, CURSOR_KEYS))))
+        Ok(())
     }
+}
+
+/// Returns whether `count` keys from `first` to `last` differ only in their last integer, and leave few gaps.
+fn are_dense(first: &[u8], last: &[u8], count: usize) -> bool {
+    first.split_last_chunk().zip(last.split_last_chunk()).is_some_and(|((prefix, low), (last_prefix, high))| {
+        let distance = u32::from_be_bytes(*high).abs_diff(u32::from_be_bytes(*low));
+        prefix == last_prefix && distance as usize <= KeySet::MAX_ROWS_PER_KEY * count
+    })
 }
 
 /// Counts one scan of each index used, for the statistics views.

@@ -103,7 +103,8 @@ impl Operator for ScanState {
                     node.proves_last_condition(execution).map_err(|error| execution.whole_error(error))?;
                 match set.resolve(&node.table, execution).map_err(|error| execution.whole_error(error))? {
                     Some(spans) => {
-                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, rows, execution)?));
+                        let fetch = (rows, !self.skips_last_condition);
+                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, fetch, execution)?));
                         IndexCursor::default()
                     }
                     None => {

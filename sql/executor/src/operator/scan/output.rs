@@ -24,6 +24,8 @@ pub(super) struct ScanProjection {
     /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     index_entry: Option<(KeyDecoder, BytesMut)>,
     has_system_columns: bool,
+    /// Whether the system columns are set only for rows that pass the filter.
+    are_system_columns_late: bool,
     ctid_state: Option<Box<CtidState>>,
     row_count: u64,
 }
@@ -67,6 +69,7 @@ impl ScanProjection {
             late_decoder: None,
             index_entry: entry,
             has_system_columns,
+            are_system_columns_late: false,
             ctid_state: None,
             row_count: 0,
         }
@@ -113,7 +116,7 @@ impl ScanProjection {
             _ => (key, value),
         };
         self.early_decoder.decode(key, value, &mut execution.state.registers)?;
-        if self.has_system_columns {
+        if self.has_system_columns && !self.are_system_columns_late {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
         if !execution.passes(&node.filter[..node.filter.len() - usize::from(skips_last_condition)])? {
@@ -121,6 +124,9 @@ impl ScanProjection {
         }
         if let Some(late) = &self.late_decoder {
             late.decode(key, value, &mut execution.state.registers)?;
+        }
+        if self.are_system_columns_late {
+            assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
         if let Some(locators) = self.ctid_state.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
             execution.state.locator_keys().insert(locators.current, key)?;
@@ -139,6 +145,9 @@ impl ScanProjection {
                 stored_columns(node).partition(|(_, register)| filter_reads(node, *register));
             self.early_decoder = RowDecoder::new(&node.table, early);
             self.late_decoder = Some(Box::new(RowDecoder::new(&node.table, late)));
+            let mut system_columns = node.columns.iter().filter(|(_, column)| !matches!(column, ScanColumn::Column(_)));
+            self.are_system_columns_late =
+                self.has_system_columns && !system_columns.any(|(register, _)| filter_reads(node, register.index()));
         }
         self.late_decoder
             .as_deref_mut()

@@ -82,6 +82,14 @@ pub enum KeySpans {
 }
 
 impl KeySet {
+    /// A set's keys are read as a range if that has at most so many rows for each of them.
+    pub const MAX_ROWS_PER_KEY: usize = 4;
+
+    /// Returns whether the keys of `table` end in an integer, so that their distance bounds the rows between them.
+    pub fn may_read_ranges(table: &Table) -> bool {
+        table.key.last().is_some_and(|at| table.columns[*at].column_type.pg_type.is_integer())
+    }
+
     /// Returns the leaves of this AND/OR tree: its individual index and `ctid` searches.
     pub fn leaves(&self) -> Vec<&KeySet> {
         match self {

@@ -312,15 +312,20 @@ impl ConstraintEnforcer<'_> {
             txn.defer_locks(keys, &self.key_share_lock(OnLocked::Skip), Some(true))?;
             return Ok(vec![false; keys.len()]);
         }
+        let lock_place = txn.lock_place();
         let mut rows = txn.lock_rows(keys, &self.key_share_lock(OnLocked::Skip)).await?;
-        let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
-        if !busy.is_empty() {
+        if rows.iter().any(|row| row.skipped) {
+            // The rows are locked again in key order. Holding later ones during the wait could cause a deadlock.
+            txn.restore_locks(lock_place).await;
             let reading = if self.uses_txn_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
-            let requested_keys: Vec<Bytes> = busy.iter().map(|place| keys[*place].clone()).collect();
-            let seen = reading.get_many(&requested_keys).await?;
+            let busy_keys = keys.iter().zip(&rows).filter(|(_, row)| row.skipped).map(|(key, _)| key.clone());
+            let mut busy_values = reading.get_many(&Vec::from_iter(busy_keys)).await?.into_iter();
             let (mut there, mut lock_keys) = (Vec::new(), Vec::new());
-            for (place, value) in busy.into_iter().zip(seen) {
-                rows[place] = LockedRow::default();
+            for (place, row) in rows.iter_mut().enumerate() {
+                let value = if row.skipped { busy_values.next().flatten() } else { row.value.take() };
+                if row.skipped {
+                    *row = LockedRow::default();
+                }
                 if value.is_some() {
                     there.push(place);
                     lock_keys.push(keys[place].clone());
