@@ -67,7 +67,7 @@ struct SizeCache {
     urgent_regions: BTreeSet<RegionId>,
 }
 
-/// A bulk write above all other data of its region.
+/// A bulk write above the data in its region's files. The memtables may have later keys.
 struct BulkAppend {
     first_key: Bytes,
     /// The version of the region's epoch.

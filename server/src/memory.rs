@@ -128,7 +128,8 @@ impl Budget {
         }
     }
     /// The sizes of one node's RocksDB block cache and memtables. A memtable is smaller than `split_bytes`, because its
-    /// contents count for a region's size only after a flush. Open files get a quarter of the process's descriptors.
+    /// contents count for a region's size only after a flush. Open files get a quarter of the process's descriptors,
+    /// if that is more than the default.
     pub fn rocks(self, split_bytes: u64) -> RocksOptions {
         let (node_bytes, default) = (self.bytes / self.nodes, RocksOptions::default());
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / self.nodes as u64;

@@ -81,3 +81,12 @@ impl RequestContext<'_> {
         }
     }
 }
+
+impl Service {
+    /// Returns whether a transaction has committed on this store in the last 200 ms or so. It notices commits only
+    /// when it is called, so call it often.
+    pub fn has_recent_commits(&self) -> bool {
+        let newest_commit = Timestamp(self.inner.caches.max_commit_ts.load(Ordering::Relaxed));
+        self.inner.throttle.control.lock().is_paced(self.inner.clock.now(), newest_commit, Timestamp::ZERO)
+    }
+}

@@ -228,12 +228,19 @@ impl OldVersions {
     ) -> Result<u64, String> {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
+            if !self.has_range(target) {
+                return Ok(proposals);
+            }
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
             // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
             // wrong order, and proposes each deletion separately so that a test can observe that order.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
-                job.batch(self.propose_deletes(target, part)).await?;
+                // Without writers nobody waits behind the deletions, and the disk space should come back soon.
+                match self.service.has_recent_commits() {
+                    true => job.batch(self.propose_deletes(target, part)).await?,
+                    false => self.propose_deletes(target, part).await?,
+                }
                 proposals += 1;
             }
             match resume {
@@ -241,6 +248,12 @@ impl OldVersions {
                 None => return Ok(proposals),
             }
         }
+    }
+
+    /// Returns whether the region still has the range of `target`. A sweep ends otherwise, and the new epoch makes the
+    /// region due again. It would else follow a load through all the regions that are split off.
+    fn has_range(&self, target: &Target) -> bool {
+        self.store.status(target.region).is_some_and(|now| now.view.region.epoch.version == target.epoch.version)
     }
 
     async fn propose_deletes(&self, target: &Target, goes: &[(Cf, Bytes)]) -> Result<(), String> {

@@ -6,6 +6,7 @@
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 
+use super::split_region::split_ahead_bytes;
 use crate::{
     cluster::{Load, RegionView},
     operator::{Kind, Plan, Step},
@@ -22,7 +23,7 @@ const UNDO_SPLIT_AFTER_MS: u64 = 5_000;
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let rules = survey.rules;
-    let parts_bytes = rules.merge_bytes.max(rules.split_bytes / 4 * 3);
+    let parts_bytes = rules.merge_bytes.max(split_ahead_bytes(rules.split_bytes));
     if rules.merge_bytes == 0 || view.approximate_bytes >= parts_bytes {
         return None;
     }

@@ -19,10 +19,10 @@ use crate::{
 /// The maximum number of parts in one split by size, because each new region holds an election.
 const PARTS_MAX: u64 = 128;
 
-/// Returns the size from which a region is cut ahead of a bulk load, in bytes. Even beside an empty last part, the two
-/// then average a third of `split_bytes`.
+/// Returns the size above which a region is cut ahead of a bulk load, in bytes. The parts of a split merge again only
+/// below it.
 pub fn split_ahead_bytes(split_bytes: u64) -> u64 {
-    split_bytes / 3 * 2
+    split_bytes / 4 * 3
 }
 
 /// Plans a split if the region exceeds the size or load threshold.

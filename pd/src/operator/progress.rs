@@ -2,13 +2,17 @@
 
 use proto::{PeerId, PeerRole, StoreId};
 
-use super::{Operator, Step};
-use crate::cluster::{Cluster, RegionView};
+use super::{Operator, Plan, Step};
+use crate::{
+    cluster::{Cluster, RegionView},
+    scheduler::scatter_region,
+};
 
 /// Returns a step's timeout in ms. The values follow the service-level targets: a minute for a split or merge, five
 /// minutes for a replica move.
-pub fn limit_ms(step: &Step) -> u64 {
+pub fn limit_ms(plan: &Plan, step: &Step) -> u64 {
     match step {
+        _ if plan.rule == scatter_region::RULE => scatter_region::STEP_LIMIT_MS,
         Step::AddLearner { .. } => 300_000,
         Step::Joint { .. } | Step::Remove { .. } | Step::Split { .. } | Step::Merge { .. } => 60_000,
         Step::TransferLeader { .. } => 20_000,

@@ -159,7 +159,7 @@ impl Operators {
                 OperatorProgress::At(_) if insert_leader_transfer(op, now, cluster) => {}
                 OperatorProgress::At(at) => {
                     let step = &op.plan.steps[at];
-                    if now.monotonic_ms.saturating_sub(op.step_since_ms) >= progress::limit_ms(step) {
+                    if now.monotonic_ms.saturating_sub(op.step_since_ms) >= progress::limit_ms(&op.plan, step) {
                         let trouble =
                             if op.last_error.is_empty() { String::new() } else { format!(": {}", op.last_error) };
                         ended.push((op.id, Outcome::TimedOut(format!("{step}{trouble}"))));

@@ -73,20 +73,25 @@ fn movable_regions<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item =
     let mut copysets = Copysets::new(survey);
     for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
         for peer in &view.region.peers {
-            let is_pinned = match view.gateway() {
-                Some(_) => survey.site(peer.store).is_some_and(|site| copysets.pins_replica(survey, view, site)),
-                None => {
-                    survey.is_grouped_on(view, peer.store)
-                        && survey.is_bound(view)
-                        && survey.site(peer.store).is_some_and(|site| !site.full)
-                }
-            };
-            if !is_pinned {
+            if !is_pinned(survey, &mut copysets, view, peer.store) {
                 replicas.entry(peer.store).and_modify(|views| views.push(view));
             }
         }
     }
     replicas
+}
+
+/// Returns whether the region's replica on `store` must stay, to be near the region's users.
+pub(super) fn is_pinned(
+    survey: &SchedulingView<'_>,
+    copysets: &mut Copysets,
+    view: &RegionView,
+    store: StoreId,
+) -> bool {
+    survey.site(store).is_some_and(|site| match view.gateway() {
+        Some(_) => copysets.pins_replica(survey, view, site),
+        None => survey.is_grouped_on(view, store) && survey.is_bound(view) && !site.full,
+    })
 }
 
 impl<'a> BalanceRound<'a> {

@@ -7,23 +7,26 @@ use std::cmp::Reverse;
 
 use proto::StoreId;
 
+use super::{balance_region::is_pinned, colocate_replica::Copysets};
 use crate::{
     cluster::RegionView,
-    operator::{Kind, Plan},
+    operator::{Kind, Plan, Step},
     placement::{self, crowding},
     scheduling_view::{SchedulingView, StoreStats, weight},
 };
 
 /// The scheduler's name.
 pub const RULE: &str = "scatter-region";
+/// The timeout of each step of a plan, in ms. It is short because the region cannot be split meanwhile.
+pub const STEP_LIMIT_MS: u64 = 10_000;
 
 /// Plans a move for each region to which a bulk load appends, and which has at most half of the split size.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    let max_bytes = survey.rules.split_bytes / 2;
+    let (mut copysets, max_bytes) = (Copysets::new(&survey), survey.rules.split_bytes / 2);
     for view in survey.cluster.views().filter(|view| view.append_key.is_some() && view.approximate_bytes <= max_bytes) {
         if survey.is_movable(view)
-            && let Some(plan) = scatter(&survey, view).filter(|plan| survey.has_room(plan))
+            && let Some(plan) = scatter(&survey, &mut copysets, view).filter(|plan| survey.has_room(plan))
         {
             survey.count(&plan);
             plans.push(plan);
@@ -32,16 +35,41 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Replaces each replica for which a store with clearly less data exists, within the region's placement policy.
-fn scatter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (mut stores, eligibility) = (SchedulingView::stores_of(&view.region), survey.eligibility(view));
-    // After a move across this difference, the target still has less data than the source. So no replica moves back.
-    let min_difference = survey.rules.split_bytes / 2 + 2 * weight(view);
-    let is_pinned = |store: StoreId| survey.is_bound(view) && survey.home(view) == Some(store);
-    let mut sources =
-        Vec::from_iter(stores.iter().filter(|store| !is_pinned(**store)).filter_map(|id| survey.site(*id)));
+/// Moves the region's followers, or else hands its leadership to one that has moved. The former leader can then follow.
+/// A transfer on its own waits for the region's row locks, whereas one within a move would abort their transactions.
+fn scatter(survey: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionView) -> Option<Plan> {
+    let unpinned = view.voters().filter(|peer| !is_pinned(survey, copysets, view, peer.store));
+    let (leader, followers): (Vec<_>, Vec<_>) =
+        unpinned.filter_map(|peer| survey.site(peer.store)).partition(|site| view.is_led_by(site.store));
+    let steps = match replacements(survey, view, followers) {
+        (arriving, leaving) if !arriving.is_empty() => placement::replace(survey, view, &arriving, &leaving)?,
+        _ if survey.is_bound(view) || replacements(survey, view, leader.clone()).0.is_empty() => return None,
+        _ => {
+            let sites = view.voters().filter_map(|peer| survey.site(peer.store));
+            let fits = |to: &&StoreStats| {
+                to.takes_leaders() && survey.may_lead(view, to.store) && is_lighter(survey, view, to, leader[0])
+            };
+            vec![Step::TransferLeader { to: sites.filter(fits).min_by_key(|to| (to.weight, to.store))?.store }]
+        }
+    };
+    let reason = format!("a bulk load appends to it, and it has only {} bytes yet", view.approximate_bytes);
+    Some(placement::plan(view, Kind::Improve, RULE, steps, reason))
+}
+
+/// Returns whether `target` has clearly less data than `source`, even after the region has moved between them.
+fn is_lighter(survey: &SchedulingView<'_>, view: &RegionView, target: &StoreStats, source: &StoreStats) -> bool {
+    target.weight + 2 * weight(view) + survey.rules.split_bytes / 2 <= source.weight
+}
+
+/// Finds a lighter store for as many of `sources` as the placement policy allows. Returns the stores that get a
+/// replica, and those that lose one.
+fn replacements(
+    survey: &SchedulingView<'_>,
+    view: &RegionView,
+    mut sources: Vec<&StoreStats>,
+) -> (Vec<StoreId>, Vec<StoreId>) {
+    let (mut stores, mut arriving, mut leaving) = (SchedulingView::stores_of(&view.region), Vec::new(), Vec::new());
     sources.sort_by_key(|source| (Reverse(source.weight), source.store));
-    let (mut arriving, mut leaving) = (Vec::new(), Vec::new());
     for source in sources {
         let replaced_by =
             |to: StoreId| Vec::from_iter(stores.iter().map(|store| if *store == source.store { to } else { *store }));
@@ -49,8 +77,8 @@ fn scatter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
             survey.may_arrive(target)
                 && !view.is_on(target.store)
                 && !arriving.contains(&target.store)
-                && target.weight + min_difference <= source.weight
-                && eligibility.permits_move(&stores, source.store, target.store)
+                && is_lighter(survey, view, target, source)
+                && survey.eligibility(view).permits_move(&stores, source.store, target.store)
                 && crowding(survey, replaced_by(target.store)) <= crowding(survey, stores.iter().copied())
         };
         if let Some(target) = survey.sites().filter(fits).min_by_key(|target| (target.weight, target.store)) {
@@ -59,9 +87,5 @@ fn scatter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
             leaving.push(source.store);
         }
     }
-    if arriving.is_empty() {
-        return None;
-    }
-    let reason = format!("a bulk load appends to it, and it has only {} bytes yet", view.approximate_bytes);
-    Some(placement::plan(view, Kind::Improve, RULE, placement::replace(survey, view, &arriving, &leaving)?, reason))
+    (arriving, leaving)
 }

@@ -1,8 +1,8 @@
 //! Runtimes for long-running work. They keep the main runtime free for Raft, leases, timestamps and short statements.
 //!
 //! - [`bulk_runtime`] runs the scans, spills and columnar operators of large statements, other nodes' large requests,
-//!   and background jobs. Its priority is a little lower.
-//! - [`runtime`] has a much lower one. It runs large scans while other sessions are busy
+//!   and background jobs. Its threads get a third of an ordinary thread's CPU share.
+//! - [`runtime`] has a still lower priority. It runs large scans while other sessions are busy
 //!   (`columnar::engine::Limits::background`).
 //!
 //! Low priority alone is not enough: scans would still run in every gap between short statements, which would then find

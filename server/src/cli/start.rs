@@ -57,8 +57,8 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 
 async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
     let mut ending = ShutdownSignals::listen()?;
-    // A SQL connection takes two descriptors. The store's files and the other nodes need some hundred.
-    let needed = 2 * settings.max_connections as u64 + 500;
+    // A SQL connection takes two descriptors. The other nodes need some hundred, and the store's files a quarter of all.
+    let needed = (2 * settings.max_connections as u64 + 500) / 3 * 4;
     if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
         tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
     }

@@ -1,7 +1,8 @@
 //! Frees the disk space of deleted records on a store with few writes.
 //!
 //! RocksDB compacts a file with many tombstones at once. But tombstones are small, so those for gigabytes of rows or
-//! runs fit into a memtable, where they free nothing. Such a memtable is flushed once its family's files are at rest.
+//! runs fit into a memtable, where they free nothing. Such a memtable is flushed once its family's files are at rest,
+//! and a wave of deleted versions has ended. Each flush during the wave would have the same files rewritten again.
 
 use parking_lot::Mutex;
 use rocksdb::{DB, FlushOptions};
@@ -17,6 +18,8 @@ const FILE_BYTES_MIN: u64 = 1 << 20;
 struct FamilyState {
     /// The size of the family's files at the last check.
     file_bytes: u64,
+    /// The number of tombstones in the memtable at the last check.
+    tombstones: u64,
     has_range_tombstone: bool,
 }
 
@@ -36,7 +39,10 @@ impl SpaceReclaimer {
             let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
             let mut state = self.0[cf as usize].lock();
+            // Every commit of a lock leaves a tombstone, so those never end.
+            let new_tombstones = tombstones.saturating_sub(std::mem::replace(&mut state.tombstones, tombstones));
             let is_due = std::mem::replace(&mut state.file_bytes, file_bytes) == file_bytes
+                && (cf == Cf::Lock || new_tombstones < tombstones_min || state.has_range_tombstone)
                 && (std::mem::take(&mut state.has_range_tombstone) || tombstones >= tombstones_min);
             drop(state);
             if is_due && file_bytes >= FILE_BYTES_MIN {

@@ -108,6 +108,9 @@ async fn rows_that_lie_together_are_found_by_their_index() {
         let plan = rows(&mut session, &explain).await.expect(condition).concat();
         assert_eq!(rows_read(&plan), count, "{plan:#?}");
     }
+    // Row 499 lies between the keys that the indexes find, and must not reach the division.
+    let count = "SELECT count(*)::text FROM job WHERE (at < 499 OR at BETWEEN 500 AND 1000) AND 9 / (n - 499) < 10";
+    assert_eq!(rows(&mut session, count).await.expect(count), [["999"]]);
     let own_writes = "BEGIN; DELETE FROM job WHERE id % 5 = 0 AND id < 3000; UPDATE job SET n = -n WHERE id % 50 = 1";
     for step in ["SELECT", own_writes, "COMMIT"] {
         rows(&mut session, step).await.expect(step);

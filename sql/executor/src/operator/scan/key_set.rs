@@ -3,10 +3,11 @@
 //! An intersection may ignore an index that matches many rows, because the scan's filter rechecks every row anyway. A
 //! union sorts its keys, on disk if they do not fit in memory.
 //!
-//! Many keys that lie close together are read as one range, like the lossy pages of PostgreSQL's bitmaps. That is the
-//! usual case for an index whose order follows a serial key, and costs a fraction of a look-up for each key.
+//! Many keys that lie close together are read as one range, which costs a fraction of a look-up for each. That is the
+//! usual case for an index whose order follows a serial key. The rows between the keys never reach the scan's filter,
+//! which could fail or have effects on them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use catalog::error::SqlResult;
@@ -42,17 +43,17 @@ pub(super) struct SortedRowKeys {
     /// The lowest key that no cursor has covered; `None` at the end.
     next_key: Option<Vec<u8>>,
     batch_rows: usize,
-    /// Whether a cursor may also return the rows between the keys.
     allows_ranges: bool,
+    /// If the current cursor reads a range: the length of the set's keys in it, and their ascending last numbers.
+    range_keys: Option<(usize, VecDeque<u32>)>,
 }
 
 impl SortedRowKeys {
-    /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch. `is_rechecked` says
-    /// that the scan's filter rejects any other row.
+    /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch.
     pub(super) fn collect(
         node: NodeRef<Scan>,
         spans: KeySpans,
-        (batch_rows, is_rechecked): (usize, bool),
+        batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let mut counted = Vec::new();
@@ -60,10 +61,9 @@ impl SortedRowKeys {
         let mut sorter = Sorter::new(&execution.state.spill, None);
         visit_row_keys(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
         // At SERIALIZABLE the rows between the keys would count as read, and could cause conflicts.
-        let allows_ranges =
-            is_rechecked && KeySet::may_read_ranges(&node.table) && !txn_of(node, execution).is_serializable();
+        let allows_ranges = KeySet::may_read_ranges(&node.table) && !txn_of(node, execution).is_serializable();
         let next_key = sorter.read()?.map(|(key, _)| key.to_vec());
-        Ok(SortedRowKeys { sorter, next_key, batch_rows, allows_ranges })
+        Ok(SortedRowKeys { sorter, next_key, batch_rows, allows_ranges, range_keys: None })
     }
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
@@ -81,18 +81,35 @@ impl SortedRowKeys {
         }
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
         let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
-        if !self.allows_ranges || keys.len() < MIN_RANGE_KEYS || !are_dense(first, last, keys.len()) {
+        let is_range = self.allows_ranges
+            && keys.len() >= MIN_RANGE_KEYS
+            && are_dense(first, last, keys.len())
+            && keys.iter().all(|key| key.len() == first.len());
+        if !is_range {
+            self.range_keys = None;
             return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
         }
-        let (mut last, mut count) = (last.to_vec(), keys.len());
-        while count < MAX_RANGE_KEYS
-            && let Some(key) = self.next_key.as_ref().filter(|key| are_dense(first, key, count + 1))
+        let (mut last, mut numbers) = (last.to_vec(), VecDeque::from_iter(keys.iter().map(|key| last_number(key))));
+        while numbers.len() < MAX_RANGE_KEYS
+            && let Some(key) = self.next_key.as_ref().filter(|key| are_dense(first, key, numbers.len() + 1))
         {
             last.clone_from(key);
-            count += 1;
+            numbers.push_back(last_number(key));
             self.advance()?;
         }
+        self.range_keys = Some((first.len(), numbers));
         Ok(Some(IndexCursor::of_ranges(vec![KeyRange::new(first.clone(), prefix_end(&last))], batch_rows)))
+    }
+
+    /// Returns whether the current cursor's next row, which has this key, is in the set.
+    pub(super) fn contains(&mut self, key: &[u8]) -> bool {
+        let Some((key_len, numbers)) = &mut self.range_keys else { return true };
+        if key.len() != *key_len {
+            return false;
+        }
+        let number = last_number(key);
+        while numbers.pop_front_if(|wanted| *wanted < number).is_some() {}
+        numbers.front() == Some(&number)
     }
 
     /// Moves `next_key` to the next distinct key.
@@ -111,12 +128,17 @@ impl SortedRowKeys {
     }
 }
 
-/// Returns whether `count` keys from `first` to `last` differ only in their last integer, and leave few gaps.
+/// Returns the last four bytes of a key as a number.
+fn last_number(key: &[u8]) -> u32 {
+    key.last_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+}
+
+/// Returns whether `count` keys from `first` to `last` differ only in their [`last_number`], and leave few gaps.
 fn are_dense(first: &[u8], last: &[u8], count: usize) -> bool {
-    first.split_last_chunk().zip(last.split_last_chunk()).is_some_and(|((prefix, low), (last_prefix, high))| {
-        let distance = u32::from_be_bytes(*high).abs_diff(u32::from_be_bytes(*low));
-        prefix == last_prefix && distance as usize <= KeySet::MAX_ROWS_PER_KEY * count
-    })
+    let prefix_len = first.len().saturating_sub(size_of::<u32>());
+    first.len() == last.len()
+        && first[..prefix_len] == last[..prefix_len]
+        && last_number(last).abs_diff(last_number(first)) as usize <= KeySet::MAX_ROWS_PER_KEY * count
 }
 
 /// Counts one scan of each index used, for the statistics views.

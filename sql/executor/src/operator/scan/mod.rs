@@ -103,8 +103,7 @@ impl Operator for ScanState {
                     node.proves_last_condition(execution).map_err(|error| execution.whole_error(error))?;
                 match set.resolve(&node.table, execution).map_err(|error| execution.whole_error(error))? {
                     Some(spans) => {
-                        let fetch = (rows, !self.skips_last_condition);
-                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, fetch, execution)?));
+                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, rows, execution)?));
                         IndexCursor::default()
                     }
                     None => {
@@ -123,6 +122,7 @@ impl Operator for ScanState {
                 return Ok(true);
             }
             match self.cursor.step() {
+                Step::Row(key, _) if self.row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
                 Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
                     merge.push(&node, key, value, execution)?
                 }
