@@ -52,7 +52,7 @@ impl RequestContext<'_> {
         if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
             self.bound_unknown_versions().await?;
         }
-        let (began, is_paced) = (self.inner.clock.now(), self.is_paced(request.start_ts));
+        let (began, is_paced) = (self.inner.clock.now(), self.inner.is_paced(request.start_ts));
         let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
         let blocker = |key: &[u8], kind| self.inner.row_locks.blocker(key, owner, row_lock_of(kind), place);
         let evaluated = {

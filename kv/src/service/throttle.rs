@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use proto::Timestamp;
 
-use super::{RequestContext, Service};
+use super::{Inner, RequestContext, Service};
 use crate::flow_control::{BulkWork, FlowControl, LARGE_WRITE_BYTES};
 
 /// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
@@ -48,15 +48,23 @@ impl Service {
     pub fn write_delay_ms(&self) -> u64 {
         self.inner.throttle.delayed_ms.load(Ordering::Relaxed)
     }
+
+    /// Returns whether a transaction has committed on this store in the last 200 ms or so. It notices commits only
+    /// when it is called, so call it often.
+    pub fn has_recent_commits(&self) -> bool {
+        self.inner.is_paced(0)
+    }
+}
+
+impl Inner {
+    /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::is_paced`].
+    pub(super) fn is_paced(&self, own_ts: u64) -> bool {
+        let newest_commit = Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed));
+        self.throttle.control.lock().is_paced(self.clock.now(), newest_commit, Timestamp(own_ts))
+    }
 }
 
 impl RequestContext<'_> {
-    /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::is_paced`].
-    pub(super) fn is_paced(&self, own_ts: u64) -> bool {
-        let newest_commit = Timestamp(self.inner.caches.max_commit_ts.load(Ordering::Relaxed));
-        self.inner.throttle.control.lock().is_paced(self.inner.clock.now(), newest_commit, Timestamp(own_ts))
-    }
-
     /// Leaves the store to other transactions, after paced `work` on `keys` keys that `began` then.
     pub(super) async fn rest_after(&self, work: BulkWork, began: crate::Instant, keys: usize) {
         let now = self.inner.clock.now();
@@ -79,14 +87,5 @@ impl RequestContext<'_> {
             inner.throttle.delayed_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
             inner.clock.sleep(delay).await;
         }
-    }
-}
-
-impl Service {
-    /// Returns whether a transaction has committed on this store in the last 200 ms or so. It notices commits only
-    /// when it is called, so call it often.
-    pub fn has_recent_commits(&self) -> bool {
-        let newest_commit = Timestamp(self.inner.caches.max_commit_ts.load(Ordering::Relaxed));
-        self.inner.throttle.control.lock().is_paced(self.inner.clock.now(), newest_commit, Timestamp::ZERO)
     }
 }

@@ -268,7 +268,7 @@ impl RequestContext<'_> {
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
         let began = self.inner.clock.now();
-        let is_paced = request.range.is_some() && request.commit_ts > 0 && self.is_paced(request.commit_ts);
+        let is_paced = request.range.is_some() && request.commit_ts > 0 && self.inner.is_paced(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),

@@ -50,6 +50,7 @@ use crate::{
 };
 
 pub use time_slice::become_bulk_thread;
+pub(crate) use time_slice::try_on_bulk_thread;
 use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 
 /// The approximate byte limit of one batch of Raft messages passed to the transport. A single message may exceed it.

@@ -25,6 +25,16 @@ pub fn become_bulk_thread() {
     set_attributes(DEFAULT_SLICE_NS, BULK_NICENESS);
 }
 
+/// Runs `work` on a new bulk thread, and waits for it. Does nothing if no thread can be started.
+pub(crate) fn try_on_bulk_thread(work: fn()) {
+    let thread = std::thread::Builder::new().spawn(move || {
+        become_bulk_thread();
+        work();
+    });
+    // Ignore a panic: the thread has already printed it.
+    let _ = thread.map(std::thread::JoinHandle::join);
+}
+
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
 fn set_attributes(slice_ns: u64, added_niceness: i32) {

@@ -207,14 +207,13 @@ impl RocksEngine {
 fn start_background_threads() {
     static START: Once = Once::new();
     let start = || {
-        crate::driver::become_bulk_thread();
         if let Ok(mut env) = Env::new() {
             env.set_low_priority_background_threads(1);
             env.set_high_priority_background_threads(1);
         }
     };
     // After a failure RocksDB starts the threads itself, with ordinary priority.
-    START.call_once(|| drop(std::thread::Builder::new().spawn(start).map(std::thread::JoinHandle::join)));
+    START.call_once(|| crate::driver::try_on_bulk_thread(start));
 }
 
 fn database_options(options: RocksOptions) -> Options {
