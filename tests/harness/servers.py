@@ -41,7 +41,7 @@ def cpu_seconds(root_pids):
     return sum(seconds for pid, seconds in times.items() if belongs(pid))
 
 
-SCHEDULERS = ("balance-leader", "balance-region", "colocate-leader", "colocate-replica", "hot-region")
+SCHEDULERS = ("balance-leader", "balance-region", "colocate-leader", "colocate-replica", "hot-region", "scatter-region")
 
 
 class FlareDB:
