@@ -92,7 +92,7 @@ pub struct LogBounds {
     /// A Raft log larger than this many bytes is truncated even if a lagging peer still needs it. Once the log is about
     /// as large as the region, a snapshot is the cheaper way to catch up.
     pub bytes: u64,
-    /// The minimum number of entries per truncation, because each truncation costs a log write.
+    /// A truncation costs a log write, so it waits until it frees this many entries, or 1/64 of `bytes`.
     pub cut_entries: u64,
 }
 

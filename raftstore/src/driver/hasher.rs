@@ -40,7 +40,10 @@ impl HashWorker {
     pub(super) fn start(handle: StoreHandle) -> std::io::Result<HashWorker> {
         let (sender, marks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
         let thread_handle = handle.clone();
-        let run = move || marks.iter().for_each(|marked| thread_handle.keep_verified(marked.hash()));
+        let run = move || {
+            super::time_slice::become_bulk_thread();
+            marks.iter().for_each(|marked| thread_handle.keep_verified(marked.hash()));
+        };
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
         Ok(HashWorker { thread: Some(thread), queue: Some(Queue { sender, handle }) })
     }

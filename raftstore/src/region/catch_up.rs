@@ -187,7 +187,7 @@ impl Replica {
             "a snapshot was taken"
         );
         self.node.mut_store().reset_to_snapshot(position, membership::conf_state(&region));
-        self.truncation = Truncation::new(self.config.log, position, position.index);
+        self.truncation = Truncation::new(self.config.log, position, position.index, position.index);
         self.peer = region.peer(self.peer.id).unwrap_or(self.peer);
         self.region = Arc::new(region);
         self.restore_merges(merges);

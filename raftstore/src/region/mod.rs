@@ -142,7 +142,7 @@ impl Replica {
             max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
             ..Config::default()
         };
-        let truncation = Truncation::new(config.log, storage.truncated(), applied.index);
+        let truncation = Truncation::new(config.log, storage.truncated(), applied.index, storage.last().index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
         // The replica has never heard from a leader if it is still in a new region's initial term. A new uninitialised

@@ -9,6 +9,9 @@
 //! a limit ([`crate::config::LogBounds`]). Beyond it, the older half of the log is dropped, and that peer gets a
 //! snapshot. The limit is higher for a live peer that is catching up. The leader decides, and tells the followers in
 //! its heartbeats.
+//!
+//! A truncation costs a log write, so it waits until it frees many entries or many bytes. A bulk load fills a whole
+//! region with a few dozen entries, which would otherwise stay in the log for ever.
 
 use std::collections::VecDeque;
 
@@ -20,7 +23,7 @@ use crate::{config::LogBounds, log::Position};
 /// While a live peer is catching up, the Raft log may grow to this many times its normal size limits.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
-/// truncate in order to drop half of the log's bytes.
+/// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
 const MILESTONES: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
@@ -45,14 +48,16 @@ pub(super) struct Truncation {
 }
 
 impl Truncation {
-    /// Creates the state at startup, when everything up to `applied` is durable.
-    pub(super) fn new(bounds: LogBounds, truncated: Position, applied: LogIndex) -> Self {
+    /// Creates the state at startup, when everything up to `applied` is durable and the log ends at `last`.
+    pub(super) fn new(bounds: LogBounds, truncated: Position, applied: LogIndex, last: LogIndex) -> Self {
+        // The size of the entries from before the start is unknown, so they count as worth a truncation.
+        let samples = VecDeque::from_iter((last > truncated.index).then_some((last, 0)));
         Truncation {
             bounds,
             truncated: truncated.index,
             truncatable: truncated.index,
             synced_index: applied,
-            size: LogSize::default(),
+            size: LogSize { samples, ..LogSize::default() },
         }
     }
 
@@ -99,7 +104,7 @@ impl Truncation {
         self.size.samples.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
-    /// Returns the index up to which the log should be truncated now, or `None` if too few entries could be removed.
+    /// Returns the index up to which the log should be truncated now, or `None` if that would free too little.
     /// Only tests pass `unsafe_end`: it overrides the index, to inject a bug.
     pub(super) fn due_index(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
         let end = match unsafe_end {
@@ -107,7 +112,8 @@ impl Truncation {
             None => self.truncatable.min(self.synced_index).min(last),
         };
         let worth = if unsafe_end.is_some() { 1 } else { self.bounds.cut_entries };
-        (end.0 >= self.truncated.0 + worth).then_some(end)
+        let frees_bytes = self.size.samples.front().is_some_and(|(index, _)| *index <= end);
+        (end.0 >= self.truncated.0 + worth || frees_bytes).then_some(end)
     }
 
     pub(super) fn on_truncated(&mut self, at: LogIndex) {
@@ -127,7 +133,7 @@ mod tests {
     const BOUNDS: LogBounds = LogBounds { entries: 10_000, bytes: 64_000, cut_entries: 1000 };
 
     fn truncation() -> Truncation {
-        Truncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, LogIndex(5))
+        Truncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, LogIndex(5), LogIndex(5))
     }
 
     #[test]
@@ -143,6 +149,31 @@ mod tests {
         truncation.set_truncatable_index(LogIndex(10));
         assert_eq!(truncation.due_index(last, None), Some(LogIndex(8000)), "never beyond the synced state");
         truncation.on_truncated(LogIndex(8000));
+        assert_eq!(truncation.due_index(last, None), None);
+    }
+
+    #[test]
+    fn a_few_large_entries_are_cut_and_a_few_small_ones_stay() {
+        let mut truncation = truncation();
+        for (index, bytes, is_due) in [(6, 10, false), (7, 5000, true), (8, 10, false)] {
+            let last = LogIndex(index);
+            truncation.on_appended(&[Entry { index, data: vec![7; bytes].into(), ..Entry::default() }]);
+            truncation.set_truncatable_index(last);
+            assert_eq!(truncation.due_index(last, None), None, "the state is not synced");
+            truncation.on_engine_synced(last);
+            assert_eq!(truncation.due_index(last, None), is_due.then_some(last));
+            truncation.due_index(last, None).into_iter().for_each(|index| truncation.on_truncated(index));
+        }
+    }
+
+    #[test]
+    fn entries_from_before_the_start_are_cut_once() {
+        let last = LogIndex(9);
+        let mut truncation = Truncation::new(BOUNDS, Position { index: LogIndex(5), term: Term(5) }, last, last);
+        assert_eq!(truncation.due_index(last, None), None, "a peer may need them");
+        truncation.set_truncatable_index(last);
+        assert_eq!(truncation.due_index(last, None), Some(last));
+        truncation.on_truncated(last);
         assert_eq!(truncation.due_index(last, None), None);
     }
 
