@@ -120,7 +120,7 @@ pub fn replace(
 
 /// Builds a plan for the region at its current epoch.
 pub fn plan(view: &RegionView, kind: Kind, rule: &'static str, steps: Vec<Step>, reason: String) -> Plan {
-    Plan { region: view.id(), epoch: view.epoch(), kind, steps, rule, reason }
+    Plan { region: view.id(), epoch: view.epoch(), kind, steps, step_limit_ms: None, rule, reason }
 }
 
 /// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas

@@ -116,6 +116,8 @@ pub struct Plan {
     pub kind: Kind,
     /// The steps in order; never empty.
     pub steps: Vec<Step>,
+    /// The timeout of each step, in ms; `None` for the defaults of [`progress::limit_ms`].
+    pub step_limit_ms: Option<u64>,
     /// The checker's or scheduler's name, or "admin".
     pub rule: &'static str,
     /// Why the plan was made, for administrators. A balancing plan includes the stores' scores before and after.

@@ -3,20 +3,16 @@
 use proto::{PeerId, PeerRole, StoreId};
 
 use super::{Operator, Plan, Step};
-use crate::{
-    cluster::{Cluster, RegionView},
-    scheduler::scatter_region,
-};
+use crate::cluster::{Cluster, RegionView};
 
-/// Returns a step's timeout in ms. The values follow the service-level targets: a minute for a split or merge, five
+/// Returns a step's timeout in ms. The defaults follow the service-level targets: a minute for a split or merge, five
 /// minutes for a replica move.
 pub fn limit_ms(plan: &Plan, step: &Step) -> u64 {
-    match step {
-        _ if plan.rule == scatter_region::RULE => scatter_region::STEP_LIMIT_MS,
+    plan.step_limit_ms.unwrap_or(match step {
         Step::AddLearner { .. } => 300_000,
         Step::Joint { .. } | Step::Remove { .. } | Step::Split { .. } | Step::Merge { .. } => 60_000,
         Step::TransferLeader { .. } => 20_000,
-    }
+    })
 }
 
 /// The progress of an operator, a multi-step change that PD is making to a region.

@@ -18,7 +18,7 @@ use crate::{
 /// The scheduler's name.
 pub const RULE: &str = "scatter-region";
 /// The timeout of each step of a plan, in ms. It is short because the region cannot be split meanwhile.
-pub const STEP_LIMIT_MS: u64 = 10_000;
+const STEP_LIMIT_MS: u64 = 10_000;
 
 /// Plans a move for each region to which a bulk load appends, and which has at most half of the split size.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
@@ -53,7 +53,7 @@ fn scatter(survey: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionVi
         }
     };
     let reason = format!("a bulk load appends to it, and it has only {} bytes yet", view.approximate_bytes);
-    Some(placement::plan(view, Kind::Improve, RULE, steps, reason))
+    Some(Plan { step_limit_ms: Some(STEP_LIMIT_MS), ..placement::plan(view, Kind::Improve, RULE, steps, reason) })
 }
 
 /// Returns whether `target` has clearly less data than `source`, even after the region has moved between them.
