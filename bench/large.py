@@ -3,13 +3,15 @@
     ./dev bench large [--rows 10000000,100000000] [--steps read,delete,...] [--dir FOLDER]
 
 Each size gets a new cluster and the load; --steps chooses among the other steps. Each is timed until its answer and until the nodes are idle.
-Its cost is in seconds for a million rows of the table; that of `read` and `update` is for a million statements.
+Its cost is in seconds for a million rows of the table; that of `read` and `update` is for a million statements,
+and that of `add-node` for a million rows that have moved.
 `restore` replaces the cluster with a new one, which `check` then examines.
 Fails when a cost grows by more than half from the first size, a node exceeds 1.1 GiB, regions do not keep their size,
-the disk space of deleted rows does not come back, or the rows are wrong.
+the Raft log is not truncated, the disk space of deleted rows does not come back, or the rows are wrong.
 """
 
 import argparse
+import concurrent.futures
 import contextlib
 import datetime
 import pathlib
@@ -29,10 +31,12 @@ STEPS = ["load", "read", "update", "index", "delete", "add-node", "drain", "back
 GROWTH_LIMIT, PEAK_LIMIT_GIB = 1.5, 1.1
 # After a tenth of the rows is deleted, the data files must shrink to this share of their size.
 DISK_SHARE_LIMIT = 0.95
+# A node's Raft log must not grow with the table. Its files are purged from 512 MiB on.
+LOG_LIMIT_MIB = 1024
 # Three replicas, and the sort files, the fourth node or the backup. The reserve is for logs, and for what PD keeps free.
 DISK_BYTES_PER_ROW, DISK_RESERVE_BYTES = 400, 6 << 30
 GC_RETENTION_SECONDS, DEADLINE_SECONDS = 10, 3600
-BLOCK_ROWS, CLIENTS = 10_000, 8
+BLOCK_ROWS, CLIENTS_PER_NODE = 10_000, 3
 SCHEMA = """
     CREATE TABLE event (id bigint PRIMARY KEY, account bigint, created timestamp, amount int, note text);
     CREATE INDEX ON event (account);
@@ -59,13 +63,21 @@ def load(system, rows):
                     time.sleep(0.001)
 
 
+def files_mib(files):
+    total = 0
+    for file in files:
+        with contextlib.suppress(FileNotFoundError):
+            total += file.stat().st_size
+    return total / 2**20
+
+
 class Run:
     """The steps at one size, each a method. `costs` maps the names of measurements to seconds for a million rows."""
 
     def __init__(self, stack, rows, options, checks):
         self.stack, self.rows, self.options, self.checks = stack, rows, options, checks
         self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-large-", dir=options.dir)))
-        self.costs, self.peak_bytes, self.first_id = {}, 0, 0
+        self.costs, self.peak_bytes, self.peak_log_mib, self.first_id = {}, 0, 0, 0
         self.start_cluster("source")
 
     def start_cluster(self, name):
@@ -73,23 +85,26 @@ class Run:
         self.cluster = self.stack.enter_context(systems.flaredb(self.folder / name, 3, flags))
 
     def data_mib(self):
-        total = 0
-        for file in self.cluster.folder.rglob("*.sst"):
-            with contextlib.suppress(FileNotFoundError):
-                total += file.stat().st_size
-        return total / 2**20
+        return files_mib(self.cluster.folder.rglob("*.sst"))
+
+    def log_mib(self):
+        """The size of the largest Raft log of a node."""
+        return max(files_mib(log.iterdir()) for log in self.cluster.folder.glob("*/log"))
 
     def report(self, name, cost, detail):
         self.costs[name], self.peak_bytes = cost, max(self.peak_bytes, *self.cluster.peak_bytes())
+        self.peak_log_mib = max(self.peak_log_mib, self.log_mib())
         self.checks.say(f"{name:<9}{cost:9.2f} s a million   {detail}; peak so far {self.peak_bytes >> 20} MiB, data files {self.data_mib():,.0f} MiB")
 
     @contextlib.contextmanager
-    def timer(self, name):
+    def timer(self, name, share=lambda: 1):
+        """`share` returns the part of the table that the step has handled."""
         began = time.monotonic()
         yield
         answer, idle = time.monotonic() - began, wait_until_idle(self.cluster, DEADLINE_SECONDS) - began
-        self.report(name, answer * 1e6 / self.rows, f"{answer:.1f} s, {idle:.1f} s until idle")
-        self.costs[f"{name} until idle"] = idle * 1e6 / self.rows
+        millions = self.rows * share() / 1e6
+        self.report(name, answer / millions, f"{answer:.1f} s, {idle:.1f} s until idle")
+        self.costs[f"{name} until idle"] = idle / millions
 
     def time_statement(self, name, statement):
         with pgbench.connect(self.cluster) as session, self.timer(name):
@@ -103,7 +118,10 @@ class Run:
 
     def time_random_rows(self, name, statement):
         script = f"\\set id random(0, {self.rows - 1})\n{statement} WHERE id = :id"
-        tps = pgbench.run(self.cluster, {script: 1}, "prepared", CLIENTS, self.options.seconds).tps
+        # Clients use all nodes, so that the share of remote leaders is the same at each size. The first run fills the caches.
+        run = lambda port: pgbench.run(self.cluster, {script: 1}, "prepared", CLIENTS_PER_NODE, self.options.seconds, port=port).tps
+        with concurrent.futures.ThreadPoolExecutor(len(self.cluster.sql)) as pool:
+            _, tps = [sum(pool.map(run, self.cluster.sql)) for _ in range(2)]
         self.report(name, 1e6 / tps, f"{tps:,.0f} statements a second")
 
     def checksum(self):
@@ -132,15 +150,17 @@ class Run:
         self.checks.holds("disk space comes back", size <= limit, f"from {before:,.0f} to {size:,.0f} MiB after {time.monotonic() - began:.0f} s")
 
     def add_node(self):
-        """Ends when the new node has a replica of half of the data, give or take a region. PD does not even out small differences."""
+        """Ends when the new node has half of the data, give or take a region, and PD moves nothing. PD does not even out small differences."""
+
+        def size(*flags):
+            return sum(region["bytes"] for region in self.cluster.ctl("region", "list", *flags))
 
         def has_its_share():
-            size = lambda *flags: sum(region["bytes"] for region in self.cluster.ctl("region", "list", *flags))
-            return size("--store", store) >= size() / 2 - (self.options.split_size << 20)
+            return size("--store", store) >= size() / 2 - (self.options.split_size << 20) and not self.cluster.ctl("operator", "list")
 
-        with self.timer("add-node"):
+        with self.timer("add-node", share=lambda: size("--store", store) / size()):
             store = self.cluster.store(self.cluster.join())
-            wait_for("the new node gets its share of the data", DEADLINE_SECONDS, has_its_share, every=0.5)
+            wait_for("the new node gets its share of the data", DEADLINE_SECONDS, has_its_share, every=1)
 
     def drain(self):
         self.time_command("drain", "ctl", "store", "drain", self.cluster.store(2), "--timeout", DEADLINE_SECONDS)
@@ -167,7 +187,7 @@ def arguments():
     parser = argparse.ArgumentParser(prog="./dev bench large", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=numbers, default=[10_000_000, 100_000_000], help=f"multiples of {BLOCK_ROWS}")
     parser.add_argument("--steps", type=lambda text: text.split(","), default=STEPS, help=f"some of {','.join(STEPS)}")
-    parser.add_argument("--seconds", type=positive, default=20, help="of the random reads, and of the updates")
+    parser.add_argument("--seconds", type=positive, default=20, help="of the random reads, and of the updates, after as long a warm-up")
     parser.add_argument("--reclaim", type=int, default=600, metavar="SECONDS", help="the longest wait for disk space after the delete")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="where data goes; must be a disk, not memory")
     region_sizes.add_arguments(parser)
@@ -194,6 +214,7 @@ def main():
                 with systems.logs_on_failure(run.folder):
                     getattr(run, step.replace("-", "_"))()
         checks.at_most("the peak memory of a node", run.peak_bytes / 2**30, PEAK_LIMIT_GIB, "GiB")
+        checks.at_most("the Raft log of a node after a step", run.peak_log_mib, LOG_LIMIT_MIB, "MiB")
         for name, cost in first.items():
             checks.at_most(f"growth of {name}", run.costs[name] / cost, GROWTH_LIMIT, "times", f"{run.costs[name]:.2f} against {cost:.2f} s a million")
         first = first or run.costs

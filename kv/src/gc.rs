@@ -40,6 +40,8 @@ pub struct PageLimit {
 pub struct Page {
     /// The engine keys to delete.
     pub goes: Vec<(Cf, Bytes)>,
+    /// The number of records that the step has examined.
+    pub records: usize,
     /// The engine key to resume at, or `None` if the range is done.
     pub resume: Option<Bytes>,
 }
@@ -101,13 +103,12 @@ impl GcSweep {
         let mut page = Page::default();
         let mut cursor = snapshot.cursor(Cf::Data, from, end);
         let mut is_valid = cursor.seek_to_first()?;
-        let mut seen = 0;
         while is_valid {
-            if seen >= limit.records || page.goes.len() >= limit.goes {
+            if page.records >= limit.records || page.goes.len() >= limit.goes {
                 page.resume = Some(Bytes::copy_from_slice(cursor.key()));
                 return Ok(page);
             }
-            seen += 1;
+            page.records += 1;
             self.visit_version(cursor.key(), cursor.value(), &mut page.goes)?;
             is_valid = cursor.next()?;
         }
@@ -176,13 +177,12 @@ pub fn rollbacks(
     let (mut page, mut stay) = (Page::default(), None::<Timestamp>);
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
     let mut is_valid = cursor.seek_to_first()?;
-    let mut seen = 0;
     while is_valid {
-        if seen >= limit.records || page.goes.len() >= limit.goes {
+        if page.records >= limit.records || page.goes.len() >= limit.goes {
             page.resume = Some(Bytes::copy_from_slice(cursor.key()));
             break;
         }
-        seen += 1;
+        page.records += 1;
         if is_rollback(cursor.value()) {
             let Some((_, start_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a rollback record"));

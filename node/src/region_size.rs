@@ -291,7 +291,7 @@ const PAGE_BYTES: u64 = 1 << 20;
 const ESTIMATES_AT_A_TIME: usize = 16;
 /// A region with at least this many bytes in SST files gets its size histogram from the engine's size estimates. A
 /// smaller region is scanned instead, because the estimates miss the data in the memtable.
-const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
+pub(crate) const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
 /// The resolution of an estimated size histogram: it has at least this many buckets for each region that the split will
 /// produce.
 const SPANS_OF_A_PART: u64 = 32;

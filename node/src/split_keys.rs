@@ -61,6 +61,11 @@ impl SizeHistogram {
         self.total += bytes;
     }
 
+    /// Returns the first key and the size in bytes of each bucket, in key order.
+    pub fn buckets(&self) -> &[(Bytes, u64)] {
+        &self.spans
+    }
+
     /// Returns up to `parts - 1` ascending split keys inside `range`.
     pub fn cuts(&self, range: KeyRange, parts: usize) -> Vec<Bytes> {
         let mut cutter = SplitKeyFinder::new(range, self.total, parts);

@@ -18,8 +18,8 @@ class Result:
     cpu_us: float  # of all server processes, per transaction
 
 
-def _run(system, *arguments):
-    command = ["pgbench", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", *arguments, "postgres"]
+def _run(system, *arguments, port=None):
+    command = ["pgbench", "-h", "127.0.0.1", "-p", str(port or system.sql_port()), "-U", "postgres", *arguments, "postgres"]
     environment = {**os.environ, "PGOPTIONS": ""}
     done = subprocess.run(command, capture_output=True, text=True, env=environment)
     if done.returncode != 0:
@@ -40,7 +40,7 @@ def initialise(system, scale):
     return time.monotonic() - started
 
 
-def run(system, workload, mode, clients, seconds, scale=1, flags=()):
+def run(system, workload, mode, clients, seconds, scale=1, flags=(), port=None):
     """`workload` is the name of a built-in script, or a dict of script texts to weights. Scripts read `scale` as `:scale`."""
     before = system.cpu_seconds()
     with tempfile.TemporaryDirectory() as folder:
@@ -49,7 +49,7 @@ def run(system, workload, mode, clients, seconds, scale=1, flags=()):
             path = pathlib.Path(folder, f"{at}.sql")
             path.write_text(text.rstrip(";\n") + ";\n")
             scripts += ["-f", f"{path}@{weight}"]
-        out = _run(system, "-n", *scripts, *flags, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
+        out = _run(system, "-n", *scripts, *flags, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds), port=port)
     cpu = system.cpu_seconds() - before
     transactions = _number(r"number of transactions actually processed: (\d+)", out)
     failed = _number(r"number of failed transactions: (\d+)", out, 0)

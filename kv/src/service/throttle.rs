@@ -49,18 +49,20 @@ impl Service {
         self.inner.throttle.delayed_ms.load(Ordering::Relaxed)
     }
 
-    /// Returns whether a transaction has committed on this store in the last 200 ms or so. It notices commits only
-    /// when it is called, so call it often.
-    pub fn has_recent_commits(&self) -> bool {
-        self.inner.is_paced(0)
+    /// Returns the highest commit timestamp of the users' rows that this store has written since it started.
+    pub fn newest_commit(&self) -> Timestamp {
+        self.inner.newest_commit()
     }
 }
 
 impl Inner {
+    fn newest_commit(&self) -> Timestamp {
+        Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed))
+    }
+
     /// Returns whether a transaction's bulk work must give way to others; see [`FlowControl::is_paced`].
     pub(super) fn is_paced(&self, own_ts: u64) -> bool {
-        let newest_commit = Timestamp(self.caches.max_commit_ts.load(Ordering::Relaxed));
-        self.throttle.control.lock().is_paced(self.clock.now(), newest_commit, Timestamp(own_ts))
+        self.throttle.control.lock().is_paced(self.clock.now(), self.newest_commit(), Timestamp(own_ts))
     }
 }
 

@@ -5,6 +5,7 @@
 //!   report    the oldest snapshot in use here, and whether there is garbage ──► PD, with the heartbeat
 //! coordinator on PD's node: choose a safe point ─► all stores enforce it ─► resolve older locks ─► allow collection
 //!   sweeps    on each leader's store: region by region, a page at a time, through the log
+//!             large tables with little garbage are left out (`sweep_plan`), except twice a day
 //! ```
 //!
 //! Garbage is deleted through the region's Raft log, so all replicas stay identical.
@@ -14,6 +15,7 @@
 //! no longer leads the region, the proposal to delete is refused.
 
 pub mod coordinator;
+mod sweep_plan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,17 +33,28 @@ use kv::{
     planted::{Planted, PlantedSlot},
 };
 use parking_lot::Mutex;
-use proto::{Batch, Cf, LogIndex, PD_REGION, Region, RegionId, Timestamp, wire};
+use proto::{Batch, Cf, KeyRange, LogIndex, PD_REGION, RegionId, Timestamp, wire};
 use raftstore::{
     Instant, ReplicaStatus, Role, StoreHandle, Target,
     engine::{Engine, Snapshot},
 };
+
+use sweep_plan::SweepPlan;
 
 /// The interval between checks for regions that need garbage collection.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The limits of one step of a GC sweep: the records read (a few milliseconds of work) and the records deleted. One
 /// step's deletions form one Raft log entry.
 const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
+/// The limits of a step on a store without recent commits. No writer waits behind the deletions there, and the disk
+/// space comes back sooner with fewer log syncs.
+const QUIET_PAGE: PageLimit = PageLimit { records: 32_768, goes: 8_192 };
+/// A store counts as quiet this long after its last commit.
+const QUIET_AFTER: Duration = Duration::from_secs(1);
+/// The limit on the keys of one proposal's deletions, in bytes.
+const PROPOSAL_BYTES: usize = 1 << 20;
+/// The time between two sweeps of a region that leave nothing out, in ms.
+const COMPLETE_SWEEP_EVERY_MS: u64 = 12 * 3_600_000;
 
 /// The state of a region when this store last scanned it for garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,11 +65,24 @@ struct SweepRecord {
     safe_point: Timestamp,
     /// The lowest GC safe point at which the region will have new garbage even without further writes.
     next_garbage: Option<Timestamp>,
+    /// Whether the sweep has left out parts of the region.
+    is_partial: bool,
 }
 
 impl SweepRecord {
+    /// Returns whether `safe_point` has passed the time of the region's next complete sweep. Those times follow from
+    /// the region's id, so they are spread over the day, and a restart or a new leader does not postpone them.
+    fn needs_complete_sweep(&self, region: RegionId, safe_point: Timestamp) -> bool {
+        let offset_ms = region.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) % COMPLETE_SWEEP_EVERY_MS;
+        let period = |ts: Timestamp| (ts.physical_ms() + offset_ms) / COMPLETE_SWEEP_EVERY_MS;
+        self.is_partial && period(safe_point) > period(self.safe_point)
+    }
+
     fn may_hold_garbage(&self, replica: &ReplicaStatus) -> bool {
-        self.next_garbage.is_some() || self.applied != replica.applied || self.has_range_changed(replica)
+        self.is_partial
+            || self.next_garbage.is_some()
+            || self.applied != replica.applied
+            || self.has_range_changed(replica)
     }
 
     fn has_range_changed(&self, replica: &ReplicaStatus) -> bool {
@@ -83,6 +109,8 @@ pub struct OldVersions {
     plant: PlantedSlot,
     has_garbage: AtomicBool,
     last_sweeps: Mutex<BTreeMap<RegionId, SweepRecord>>,
+    /// The store's highest commit timestamp when a sweep last looked, and when it was seen to rise.
+    last_commit: Mutex<(Timestamp, Instant)>,
     counts: Arc<GcCounts>,
 }
 
@@ -96,8 +124,9 @@ impl OldVersions {
         clock: Arc<dyn Clock>,
         plant: PlantedSlot,
     ) -> Self {
-        let (garbage, swept, counts) = (AtomicBool::new(true), Mutex::default(), Arc::default());
-        OldVersions { store, engine, service, client, clock, plant, has_garbage: garbage, last_sweeps: swept, counts }
+        let has_garbage = AtomicBool::new(true);
+        let (last_sweeps, last_commit, counts) = Default::default();
+        OldVersions { store, engine, service, client, clock, plant, has_garbage, last_sweeps, last_commit, counts }
     }
 
     /// Returns the collector's counters.
@@ -130,9 +159,13 @@ impl OldVersions {
             if done == Some(progress) {
                 continue;
             }
-            let led_regions = self.leader_replicas();
-            let ids: BTreeSet<_> = led_regions.iter().map(|replica| replica.view.region.id).collect();
+            // A record outlasts a loss of leadership, which often comes back.
+            let replicas = self.store.statuses();
+            let ids: BTreeSet<_> = replicas.iter().map(|replica| replica.view.region.id).collect();
             self.last_sweeps.lock().retain(|id, _| ids.contains(id));
+            let leads =
+                |r: &ReplicaStatus| r.view.role == Role::Leader && r.view.serves && r.view.region.id != PD_REGION;
+            let led_regions = Vec::from_iter(replicas.into_iter().filter(leads));
             let due = Vec::from_iter(led_regions.iter().filter(|replica| self.is_due(replica)));
             let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
             let garbage = {
@@ -147,16 +180,12 @@ impl OldVersions {
         }
     }
 
-    fn leader_replicas(&self) -> Vec<ReplicaStatus> {
-        let leads = |r: &ReplicaStatus| r.view.role == Role::Leader && r.view.serves && r.view.region.id != PD_REGION;
-        self.store.statuses().into_iter().filter(leads).collect()
-    }
-
     fn is_due(&self, replica: &ReplicaStatus) -> bool {
         let Some(swept) = self.last_sweeps.lock().get(&replica.view.region.id).copied() else { return true };
         let safe_point = self.service.collect_below();
         let ripe = swept.next_garbage.is_some_and(|ts| ts <= safe_point);
         swept.has_range_changed(replica)
+            || swept.needs_complete_sweep(replica.view.region.id, safe_point)
             || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
     }
 
@@ -178,44 +207,58 @@ impl OldVersions {
         let region = &replica.view.region;
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
-        let (next_garbage, proposals) = self.delete_garbage(region, &target, job, safe_point).await?;
+        let last_sweep = self.last_sweeps.lock().get(&region.id).copied();
+        let mut plan = match last_sweep.is_some_and(|sweep| sweep.needs_complete_sweep(region.id, safe_point)) {
+            true => SweepPlan::complete(region.range.clone()),
+            false => SweepPlan::new(region.range.clone()),
+        };
+        while !plan.is_finished() {
+            job.batch(async { plan.advance(&*self.engine) }).await.map_err(|e| e.to_string())?;
+        }
+        let (next_garbage, proposals) =
+            self.delete_garbage(&region.range, &plan.ranges, &target, job, safe_point).await?;
+        if !self.has_range(&target) {
+            return Ok(());
+        }
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
         // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
         let is_own_write = now.0.checked_sub(replica.applied.0) == Some(proposals);
         let applied = if is_own_write { now } else { replica.applied };
+        let (version, is_partial) = (region.epoch.version, plan.is_partial);
         self.last_sweeps
             .lock()
-            .insert(region.id, SweepRecord { version: region.epoch.version, applied, safe_point, next_garbage });
+            .insert(region.id, SweepRecord { version, applied, safe_point, next_garbage, is_partial });
         Ok(())
     }
 
-    /// Deletes a region's obsolete versions and rollback records. Returns the lowest safe point at which more will
-    /// become obsolete, and the number of Raft proposals made.
+    /// Deletes the obsolete versions in `ranges`, and the rollback records of the whole `region`. Returns
+    /// the lowest safe point at which more will become obsolete, and the number of Raft proposals made.
     async fn delete_garbage(
         &self,
-        region: &Region,
+        region: &KeyRange,
+        ranges: &[KeyRange],
         target: &Target,
         job: &Job,
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
         let mut sweep = GcSweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
-        let mut next = None;
-        let end = &region.range.end;
-        let mut proposals = self
-            .sweep_pages(&region.range.start, target, job, |view, from| {
-                sweep.page(view, from, end, PAGE).map_err(|e| e.to_string())
-            })
-            .await?;
+        let (mut next, mut proposals) = (None, 0);
+        for range in ranges {
+            let page = |view: &dyn Snapshot, from: &[u8], limit| {
+                sweep.page(view, from, &range.end, limit).map_err(|e| e.to_string())
+            };
+            proposals += self.sweep_pages(&range.start, target, job, page).await?;
+        }
         let lowest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
-        let page = |view: &dyn Snapshot, from: &[u8]| {
-            let (page, stay) = rollbacks(view, from, end, safe_point, PAGE).map_err(|e| e.to_string())?;
+        let page = |view: &dyn Snapshot, from: &[u8], limit| {
+            let (page, stay) = rollbacks(view, from, &region.end, safe_point, limit).map_err(|e| e.to_string())?;
             // `stay` is the timestamp of the oldest rollback record that was too new to delete. That record becomes
             // garbage once the GC safe point passes it.
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
-        proposals += self.sweep_pages(&region.range.start, target, job, page).await?;
+        proposals += self.sweep_pages(&region.start, target, job, page).await?;
         Ok((lowest(next, sweep.next_garbage()), proposals))
     }
 
@@ -224,22 +267,24 @@ impl OldVersions {
         start: &Bytes,
         target: &Target,
         job: &Job,
-        mut page: impl FnMut(&dyn Snapshot, &[u8]) -> Result<Page, String> + Send,
+        mut page: impl FnMut(&dyn Snapshot, &[u8], PageLimit) -> Result<Page, String> + Send,
     ) -> Result<u64, String> {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             if !self.has_range(target) {
                 return Ok(proposals);
             }
-            let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
+            let is_quiet = self.is_quiet();
+            let limit = if is_quiet { QUIET_PAGE } else { PAGE };
+            let Page { goes, resume, .. } = job.batch(async { page(&*self.engine.snapshot(), &from, limit) }).await?;
             // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
             // wrong order, and proposes each deletion separately so that a test can observe that order.
-            let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
+            let longest_key = goes.iter().map(|(_, key)| key.len()).max().unwrap_or(1);
+            let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { PROPOSAL_BYTES.div_ceil(longest_key) };
             for part in goes.chunks(part) {
-                // Without writers nobody waits behind the deletions, and the disk space should come back soon.
-                match self.service.has_recent_commits() {
-                    true => job.batch(self.propose_deletes(target, part)).await?,
-                    false => self.propose_deletes(target, part).await?,
+                match is_quiet {
+                    true => self.propose_deletes(target, part).await?,
+                    false => job.batch(self.propose_deletes(target, part)).await?,
                 }
                 proposals += 1;
             }
@@ -248,6 +293,15 @@ impl OldVersions {
                 None => return Ok(proposals),
             }
         }
+    }
+
+    /// Returns whether no commit was seen for [`QUIET_AFTER`]. Commits are noticed only when this is called.
+    fn is_quiet(&self) -> bool {
+        let (now, newest_commit, mut last) = (self.clock.now(), self.service.newest_commit(), self.last_commit.lock());
+        if newest_commit > last.0 {
+            *last = (newest_commit, now);
+        }
+        now.since(last.1) >= QUIET_AFTER
     }
 
     /// Returns whether the region still has the range of `target`. A sweep ends otherwise, and the new epoch makes the
@@ -262,5 +316,27 @@ impl OldVersions {
         self.store.propose(target, batch).await.map_err(|e| e.to_string())?;
         self.counts.records.fetch_add(goes.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn regions_get_their_complete_sweeps_twice_a_day_at_different_times() {
+        let hours_of = |region, is_partial| {
+            let ts = |hour: u64| Timestamp::new(hour * 3_600_000, 0);
+            let record = |hour| SweepRecord {
+                version: 1,
+                applied: LogIndex(9),
+                safe_point: ts(hour),
+                next_garbage: None,
+                is_partial,
+            };
+            Vec::from_iter((0..24).filter(|hour| record(*hour).needs_complete_sweep(RegionId(region), ts(hour + 1))))
+        };
+        assert!((1..50).all(|region| hours_of(region, true).len() == 2 && hours_of(region, false).is_empty()));
+        assert!(BTreeSet::from_iter((1..50).map(|region| hours_of(region, true))).len() >= 8);
     }
 }

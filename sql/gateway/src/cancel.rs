@@ -73,7 +73,7 @@ impl StatementGuard {
                 cancel.memory().check(0)?;
                 let before = ThreadUsage::now();
                 let polled = work.as_mut().poll(context);
-                cancel.memory().add(ThreadUsage::now().growth_since(before));
+                cancel.memory().add_poll(before);
                 polled
             });
             tokio::select! {

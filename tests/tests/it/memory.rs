@@ -37,6 +37,18 @@ async fn a_statement_that_wants_too_much_gets_53200() {
 }
 
 #[tokio::test]
+async fn the_statement_after_a_large_index_build_is_not_refused() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, "CREATE TABLE w AS SELECT n, n || repeat('x', 2000) AS s FROM generate_series(1, 80000) n").await;
+    for (n, statement) in (1..).zip(["CREATE INDEX ON w (s)", "ALTER TABLE w ALTER n TYPE bigint"]) {
+        rows(&client, statement).await;
+        assert_eq!(rows(&client, &format!("DELETE FROM w WHERE n = {n} RETURNING n")).await, n.to_string());
+    }
+}
+
+#[tokio::test]
 async fn a_session_does_not_keep_the_constants_of_its_do_blocks() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;

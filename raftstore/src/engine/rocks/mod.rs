@@ -66,6 +66,10 @@ const WAL_BYTES_AT_MOST: u64 = 256 << 20;
 /// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 
+/// The size of the files that compactions of `data` write, as in TiKV. A wave of deletions moves through the keys, and
+/// each of its flushes has whole files rewritten. With RocksDB's 64 MiB, the same file is rewritten several times.
+const DATA_FILE_BYTES: u64 = 8 << 20;
+
 /// The size of the sliding window, in records, in which a file's deletions are counted.
 const DELETIONS_WINDOW: usize = 16 << 10;
 /// An SST file is marked for compaction if any `DELETIONS_WINDOW` consecutive records contain this many deletions.
@@ -306,6 +310,9 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
             // Most reads are for rows that are not in the memtable, and a Bloom filter lets them skip it.
             family.set_memtable_prefix_bloom_ratio(0.02);
             family.set_write_buffer_size(memtable_bytes);
+            family.set_target_file_size_base(DATA_FILE_BYTES);
+            // Nearly each flushed file spans all keys, so its compaction rewrites the whole first level.
+            family.set_max_bytes_for_level_base(2 * memtable_bytes as u64);
         }
         Cf::Lock => {
             // Nearly every lock lookup finds nothing, so give the memtable a filter too.

@@ -25,7 +25,7 @@ use table::{
 };
 
 use super::{not_created, set_state, update_descriptor};
-use crate::integrity::index::{Batches, ExpectedEntry, IndexComparison};
+use crate::integrity::index::{Batches, ExpectedEntry, IndexComparison, IndexDigest};
 
 /// Maximum number of passes in which REINDEX CONCURRENTLY compares the index with the table and repairs it. More than
 /// one may be needed, because a writer that deletes one of two duplicate rows can remove the other's entry.
@@ -105,43 +105,62 @@ impl Rebuild<'_> {
 
     /// Repairs the differences between index and table that `txn` sees. Returns whether there were any.
     async fn run_repair_pass(self, txn: &Txn, destination: RepairTransactions<'_>) -> SqlResult<bool> {
-        let (expected, missing) = self.repair_range(txn, self.target.table.rows(), destination).await?;
-        let present =
-            if matches!(destination, RepairTransactions::Transaction(..)) { expected } else { expected - missing };
-        if self.comparison(txn).entry_count().await? == present {
-            return Ok(missing > 0);
+        let digest = self.digest(&txn.as_statement()).await?;
+        if digest.is_match() {
+            return Ok(false);
         }
-        self.repair_range(txn, self.index.form().range(), destination).await.map(|_| true)
+        let has_added_entries = self.repair_range(txn, self.target.table.rows(), &digest, destination).await?;
+        Ok(self.repair_range(txn, self.index.form().range(), &digest, destination).await? || has_added_entries)
     }
 
-    /// Scans `range`, which holds either the table's rows or the index's entries, and repairs the index accordingly.
-    /// Returns the number of entries that the scanned rows need, and the number of repairs.
+    async fn digest(self, txn: &Txn) -> SqlResult<IndexDigest> {
+        let (comparison, mut digest) = (self.comparison(txn), IndexDigest::default());
+        let mut batches = Batches::new(txn, self.target.table.rows());
+        while let Some(batch) = batches.next().await? {
+            for (key, value) in batch {
+                let row = self.target.codec.decode(&key, &value)?;
+                comparison.entries_of(&key, &row)?.iter().for_each(|expected| digest.add_expected(&expected.entry));
+            }
+        }
+        comparison.subtract_stored(&mut digest).await?;
+        Ok(digest)
+    }
+
+    /// Scans `range`, which holds either the table's rows or the index's entries, and repairs the entries that `digest`
+    /// casts doubt on. Returns whether there were any repairs.
     async fn repair_range(
         self,
         txn: &Txn,
         range: KeyRange,
+        digest: &IndexDigest,
         destination: RepairTransactions<'_>,
-    ) -> SqlResult<(usize, usize)> {
-        let (mut batches, mut counts) = (Batches::new(&txn.as_statement(), range), (0, 0));
+    ) -> SqlResult<bool> {
+        let (mut batches, mut has_repairs) = (Batches::new(&txn.as_statement(), range), false);
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
-            let (expected, writes) = self.repair_writes(txn, batch).await?;
-            counts = (counts.0 + expected, counts.1 + writes.len());
+            let writes = self.repair_writes(txn, batch, |key| digest.may_differ(key)).await?;
+            has_repairs |= !writes.is_empty();
             match destination {
                 _ if writes.is_empty() => {}
                 RepairTransactions::Transaction(txn, locking) => write(txn, locking, writes).await?,
                 RepairTransactions::Batches(gateway) => self.commit_batches(gateway, &keys).await?,
             }
         }
-        Ok(counts)
+        Ok(has_repairs)
     }
 
-    /// Returns the writes that repair the index for one batch, which holds either table rows or index entries. For a
-    /// batch of rows, also returns how many index entries they should have.
-    async fn repair_writes(self, txn: &Txn, batch: Vec<(Bytes, Bytes)>) -> SqlResult<(usize, IndexWrites)> {
+    /// Returns the writes that repair the index for one batch, which holds either table rows or index entries. It
+    /// looks only at entries whose keys `may_differ`.
+    async fn repair_writes(
+        self,
+        txn: &Txn,
+        mut batch: Vec<(Bytes, Bytes)>,
+        may_differ: impl Fn(&[u8]) -> bool,
+    ) -> SqlResult<IndexWrites> {
         let comparison = self.comparison(txn);
         if batch.first().is_some_and(|(key, _)| self.index.form().range().contains(key)) {
-            return Ok((0, comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect()));
+            batch.retain(|(key, _)| may_differ(key));
+            return Ok(comparison.dangling(batch).await?.into_iter().map(|key| (key, None)).collect());
         }
         let rows =
             batch.iter().map(|(key, value)| self.target.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;
@@ -149,14 +168,15 @@ impl Rebuild<'_> {
         for ((key, _), row) in batch.iter().zip(&rows) {
             expected.extend(comparison.entries_of(key, row)?);
         }
-        let (count, mut keys, mut writes) = (expected.len(), BTreeSet::new(), Vec::new());
+        expected.retain(|expected| may_differ(&expected.entry.key));
+        let (mut keys, mut writes) = (BTreeSet::new(), Vec::new());
         for (ExpectedEntry { entry, row }, is_duplicate) in comparison.missing(expected).await? {
             if is_duplicate || !keys.insert(entry.key.clone()) {
                 return Err(not_created(self.target.duplicate_in(self.index, &entry.key, row)));
             }
             writes.push((entry.key, Some(entry.value)));
         }
-        Ok((count, writes))
+        Ok(writes)
     }
 
     /// Repairs the index for `keys`, which are keys of rows or of index entries, in one transaction per batch. The
@@ -182,7 +202,7 @@ impl Rebuild<'_> {
         let txn = gateway.client().begin().await?;
         let values = txn.get_many(keys).await?;
         let batch = Vec::from_iter(keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))));
-        write(&txn, None, self.repair_writes(&txn, batch).await?.1).await?;
+        write(&txn, None, self.repair_writes(&txn, batch, |_| true).await?).await?;
         match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
             Ok(_) => Ok(()),
             Err(kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {

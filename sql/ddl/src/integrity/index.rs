@@ -1,6 +1,13 @@
-//! Compares an index with the rows of its table, in both directions. The integrity check reports the differences, and REINDEX removes them.
+//! Compares an index with the rows of its table, in both directions. The integrity check reports the differences, and
+//! REINDEX removes them.
+//!
+//! A look-up for each entry would be a random read, which costs many times more once the index outgrows the caches. So
+//! rows and index are each scanned in key order into an [`IndexDigest`]. Only entries in buckets that differ are looked up.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    hash::{DefaultHasher, Hash, Hasher},
+};
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
@@ -16,6 +23,50 @@ use table::{
 const BATCH_KEYS: usize = 1024;
 /// Maximum number of rows fetched by key at a time. Small because their size is unknown in advance.
 const FETCHED_ROWS: usize = 64;
+/// The number of buckets of an [`IndexDigest`]. One wrong entry causes look-ups of this part of the index.
+const BUCKETS: usize = 4096;
+
+/// The difference between the entries that an index should have and those that it has, in 32 KiB.
+///
+/// Entries fall into buckets by key. Each bucket is a sum of hashes, so their order does not matter (the additive
+/// multiset hash of Clarke et al., 2003). Accidental damage goes unnoticed with a probability of 2^-52 at most.
+pub struct IndexDigest(Vec<u64>);
+
+impl Default for IndexDigest {
+    fn default() -> Self {
+        IndexDigest(vec![0; BUCKETS])
+    }
+}
+
+impl IndexDigest {
+    /// Adds an entry that the index should have.
+    pub fn add_expected(&mut self, entry: &Entry) {
+        self.update(&entry.key, &entry.value, u64::wrapping_add);
+    }
+
+    /// Returns whether the index has exactly the expected entries.
+    pub fn is_match(&self) -> bool {
+        self.0.iter().all(|sum| *sum == 0)
+    }
+
+    /// Returns whether the entry with this key may be missing, dangling or wrong.
+    pub fn may_differ(&self, key: &[u8]) -> bool {
+        self.0[Self::locate(key).0] != 0
+    }
+
+    fn update(&mut self, key: &[u8], value: &[u8], combine: fn(u64, u64) -> u64) {
+        let (bucket, mut hasher) = Self::locate(key);
+        hasher.write(value);
+        self.0[bucket] = combine(self.0[bucket], hasher.finish());
+    }
+
+    /// Returns the bucket of `key`, and the hasher that has consumed it.
+    fn locate(key: &[u8]) -> (usize, DefaultHasher) {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        (hasher.finish() as usize % BUCKETS, hasher)
+    }
+}
 
 /// The keys and values of a range, in batches of bounded size.
 pub struct Batches {
@@ -118,13 +169,36 @@ impl IndexComparison<'_> {
         Ok(dangling)
     }
 
-    /// Counts the index's stored entries. If the table's rows account for all of them, the search for dangling entries
-    /// can be skipped.
-    pub async fn entry_count(&self) -> SqlResult<usize> {
-        let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
+    /// Completes `digest`, which has the expected entries of all rows, with the index's stored entries.
+    pub async fn subtract_stored(&self, digest: &mut IndexDigest) -> SqlResult<()> {
+        let mut batches = Batches::new(self.txn, self.index.form().range());
         while let Some(batch) = batches.next().await? {
-            count += batch.len();
+            batch.iter().for_each(|(key, value)| digest.update(key, value, u64::wrapping_sub));
         }
-        Ok(count)
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_names_each_wrong_entry_and_few_others() {
+        let key = |number: u32| Bytes::from(number.to_be_bytes().to_vec());
+        let mut digest = IndexDigest::default();
+        let store = |digest: &mut IndexDigest, number, value| digest.update(&key(number), value, u64::wrapping_sub);
+        let expect = |digest: &mut IndexDigest, number| {
+            digest.add_expected(&Entry { key: key(number), value: "row".into(), unique: false });
+        };
+        (0..10_000).for_each(|number| expect(&mut digest, number));
+        (0..10_000).rev().for_each(|number| store(&mut digest, number, b"row"));
+        assert!(digest.is_match());
+        let [missing, dangling, wrong_value, duplicate] = [10_000, 10_001, 10_002, 7];
+        [missing, wrong_value, duplicate].into_iter().for_each(|number| expect(&mut digest, number));
+        store(&mut digest, dangling, b"row");
+        store(&mut digest, wrong_value, b"another row");
+        assert!([missing, dangling, wrong_value, duplicate].iter().all(|number| digest.may_differ(&key(*number))));
+        assert!((0..10_000).filter(|number| digest.may_differ(&key(*number))).count() < 40);
     }
 }

@@ -1,8 +1,8 @@
 //! Checks a table's stored rows against its indexes and constraints, for `flaredb.check_table`.
 //!
 //! ```text
-//!   each batch of rows   check NOT NULL, domains, CHECK, the partition bound, index entries and foreign keys
-//!   each index           if it has more entries than the rows need, look up the row of each entry
+//!   each batch of rows   check NOT NULL, domains, CHECK, the partition bound and foreign keys; hash their index entries
+//!   each index           hash its entries; where the hashes differ, look up the entries of rows and the rows of entries
 //! ```
 //!
 //! The check reads one snapshot and takes no row locks. It skips invalid indexes and NOT VALID constraints, which
@@ -35,7 +35,7 @@ use table::{
     },
 };
 
-use self::index::{Batches, ExpectedEntry, IndexComparison};
+use self::index::{Batches, ExpectedEntry, IndexComparison, IndexDigest};
 
 /// Maximum number of faults that one check reports. They are held in memory.
 pub const MAX_FAULTS: usize = 1000;
@@ -113,6 +113,16 @@ pub async fn check(
     Ok(faults)
 }
 
+/// Decodes a stored row, or returns why it is corrupt.
+fn decode_row(target: &Target, key: &Bytes, value: &Bytes) -> Result<Vec<Datum>, String> {
+    let row = target.codec.decode(key, value).map_err(|error| error.message.clone())?;
+    let has_key = target.table.key.iter().all(|at| !row[*at].is_null());
+    match has_key && target.codec.key(&row).is_ok_and(|encoded_key| encoded_key == key) {
+        true => Ok(row),
+        false => Err("its values have another key".into()),
+    }
+}
+
 /// The state of the integrity check of one table or partition.
 struct TableCheck<'a> {
     catalog: &'a CatalogSnapshot,
@@ -124,7 +134,7 @@ struct TableCheck<'a> {
     faults: &'a mut Vec<Fault>,
 }
 
-impl TableCheck<'_> {
+impl<'a> TableCheck<'a> {
     fn is_full(&self) -> bool {
         self.faults.len() >= MAX_FAULTS
     }
@@ -145,7 +155,7 @@ impl TableCheck<'_> {
     async fn run(&mut self) -> SqlResult<()> {
         let target = self.target;
         let valid = target.indexes.iter().filter(|index| index.descriptor.public);
-        let mut indexes = Vec::from_iter(valid.map(|index| (index, 0)));
+        let mut indexes = Vec::from_iter(valid.map(|index| (index, IndexDigest::default())));
         let mut batches = Batches::new(self.txn, target.table.rows());
         while !self.is_full()
             && let Some(batch) = batches.next().await?
@@ -153,14 +163,14 @@ impl TableCheck<'_> {
             let (keys, rows) = self.decode(batch);
             rows.iter().for_each(|row| self.check_row(row));
             self.check_domains(&rows);
-            for (index, present) in &mut indexes {
-                *present += self.check_index_entries(index, &keys, &rows).await?;
+            for (index, digest) in &mut indexes {
+                self.add_expected_entries(index, digest, &keys, &rows);
             }
             self.check_foreign_keys(&rows).await?;
         }
-        for (index, present) in indexes {
+        for (index, digest) in indexes {
             if !self.is_full() {
-                self.check_index(index, present).await?;
+                self.check_index(index, digest).await?;
             }
         }
         Ok(())
@@ -168,19 +178,14 @@ impl TableCheck<'_> {
 
     /// Decodes a batch into keys and rows. Corrupt rows are reported and left out.
     fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> (Vec<Bytes>, Vec<Vec<Datum>>) {
-        let (codec, mut keys, mut rows) = (&self.target.codec, Vec::new(), Vec::new());
+        let (mut keys, mut rows) = (Vec::new(), Vec::new());
         for (key, value) in batch {
-            let has_key = |row: &[Datum]| self.target.table.key.iter().all(|at| !row[*at].is_null());
-            match codec.decode(&key, &value) {
-                Ok(row) if has_key(&row) && codec.key(&row).is_ok_and(|encoded_key| encoded_key == key) => {
+            match decode_row(self.target, &key, &value) {
+                Ok(row) => {
                     keys.push(key);
                     rows.push(row);
                 }
-                decoded => {
-                    let reason =
-                        decoded.err().map_or("its values have another key".into(), |error| error.message.clone());
-                    self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {reason}."));
-                }
+                Err(reason) => self.report(FaultKind::CorruptRow, None, format!("Row at key {key:x}: {reason}.")),
             }
         }
         (keys, rows)
@@ -222,44 +227,73 @@ impl TableCheck<'_> {
         }
     }
 
-    /// Looks up the entries of rows in an index. Returns how many are present.
-    async fn check_index_entries(
-        &mut self,
-        index: &IndexCodec,
-        keys: &[Bytes],
-        rows: &[Vec<Datum>],
-    ) -> SqlResult<usize> {
-        let (name, mut expected) = (Some(index.descriptor.name.as_str()), Vec::new());
-        let comparison = IndexComparison { txn: self.txn, rows: &self.target.codec, index, evaluator: self.evaluator };
-        for (key, row) in keys.iter().zip(rows) {
-            match comparison.entries_of(key, row) {
-                Ok(entries) => expected.extend(entries),
-                Err(error) => self.report_row(FaultKind::MissingEntry, name, row, Some(error)),
-            }
-        }
-        let count = expected.len();
-        let missing = comparison.missing(expected).await?;
-        for (ExpectedEntry { row, .. }, is_duplicate) in &missing {
-            self.report_row(if *is_duplicate { FaultKind::Unique } else { FaultKind::MissingEntry }, name, row, None);
-        }
-        Ok(count - missing.len())
+    fn comparison<'i>(&self, index: &'i IndexCodec) -> IndexComparison<'i>
+    where
+        'a: 'i,
+    {
+        IndexComparison { txn: self.txn, rows: &self.target.codec, index, evaluator: self.evaluator }
     }
 
-    /// Checks an index for entries without a row, and for duplicates. `present` is the number of entries that were
-    /// found by looking up the table's rows in the index.
-    async fn check_index(&mut self, index: &IndexCodec, present: usize) -> SqlResult<()> {
-        let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
-        let comparison = IndexComparison { txn, rows: &target.codec, index, evaluator: self.evaluator };
-        if comparison.entry_count().await? != present {
-            let mut batches = Batches::new(txn, index.form().range());
-            while !self.is_full()
-                && let Some(batch) = batches.next().await?
-            {
-                for key in comparison.dangling(batch).await? {
-                    self.report(FaultKind::DanglingEntry, name, format!("No row has the entry at key {key:x}."));
-                }
+    /// Adds the entries of rows to the digest of an index. Reports the rows whose entries cannot be computed.
+    fn add_expected_entries(
+        &mut self,
+        index: &IndexCodec,
+        digest: &mut IndexDigest,
+        keys: &[Bytes],
+        rows: &[Vec<Datum>],
+    ) {
+        for (key, row) in keys.iter().zip(rows) {
+            match self.comparison(index).entries_of(key, row) {
+                Ok(entries) => entries.iter().for_each(|expected| digest.add_expected(&expected.entry)),
+                Err(error) => self.report_row(FaultKind::MissingEntry, Some(&index.descriptor.name), row, Some(error)),
             }
-        } else if index.exclusion().is_some() {
+        }
+    }
+
+    /// Reports the rows whose entries an index lacks. It skips corrupt rows, which the first scan has reported.
+    async fn find_missing_entries(&mut self, index: &IndexCodec, digest: &IndexDigest) -> SqlResult<()> {
+        let (target, comparison) = (self.target, self.comparison(index));
+        let mut batches = Batches::new(self.txn, target.table.rows());
+        while !self.is_full()
+            && let Some(batch) = batches.next().await?
+        {
+            let rows = batch.iter().filter_map(|(key, value)| Some((key, decode_row(target, key, value).ok()?)));
+            let rows = Vec::from_iter(rows);
+            let expected = rows.iter().flat_map(|(key, row)| comparison.entries_of(key, row).unwrap_or_default());
+            let suspects = Vec::from_iter(expected.filter(|expected| digest.may_differ(&expected.entry.key)));
+            for (ExpectedEntry { row, .. }, is_duplicate) in comparison.missing(suspects).await? {
+                let kind = if is_duplicate { FaultKind::Unique } else { FaultKind::MissingEntry };
+                self.report_row(kind, Some(&index.descriptor.name), row, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the entries of an index that no row accounts for.
+    async fn find_dangling_entries(&mut self, index: &IndexCodec, digest: &IndexDigest) -> SqlResult<()> {
+        let mut batches = Batches::new(self.txn, index.form().range());
+        while !self.is_full()
+            && let Some(mut batch) = batches.next().await?
+        {
+            batch.retain(|(key, _)| digest.may_differ(key));
+            for key in self.comparison(index).dangling(batch).await? {
+                let detail = format!("No row has the entry at key {key:x}.");
+                self.report(FaultKind::DanglingEntry, Some(&index.descriptor.name), detail);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks an index against `digest`, which has the entries of the table's rows, and then checks its constraint.
+    async fn check_index(&mut self, index: &IndexCodec, mut digest: IndexDigest) -> SqlResult<()> {
+        let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
+        self.comparison(index).subtract_stored(&mut digest).await?;
+        if !digest.is_match() {
+            self.find_missing_entries(index, &digest).await?;
+            // The search for violations of the index's constraint relies on its entries.
+            return self.find_dangling_entries(index, &digest).await;
+        }
+        if index.exclusion().is_some() {
             let evaluator = self.evaluator;
             let search = ExclusionSearch { target, index, evaluator: &evaluator };
             match search.validate(txn, self.catalog, self.settings).await {

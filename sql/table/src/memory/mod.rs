@@ -42,6 +42,8 @@ const OVERDRAFT_BYTES: i64 = 32 << 20;
 thread_local! {
     /// The net bytes that this thread has added to any [`OperatorMemory`].
     static OPERATOR_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// This thread's usage when an [`Account`] was last charged for it.
+    static CHARGED_USAGE: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated_bytes: 0, of_operators: 0 }) };
 }
 
 /// Measures the memory use of the process.
@@ -104,7 +106,7 @@ impl Drop for OperatorMemory {
 }
 
 /// The net bytes that a thread has allocated so far, and how many of them operators have declared.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadUsage {
     allocated_bytes: i64,
     of_operators: i64,
@@ -165,13 +167,23 @@ impl Account {
     /// Charges to this account the net bytes that the calling thread has allocated since its previous call. The thread
     /// must serve only one session. Returns an estimate of how much resident memory may grow before the next call.
     pub fn add_thread(&self) -> usize {
-        thread_local! {
-            static KNOWN: Cell<ThreadUsage> = const { Cell::new(ThreadUsage { allocated_bytes: 0, of_operators: 0 }) };
-        }
         let now = ThreadUsage::now();
-        let grown = now.growth_since(KNOWN.replace(now));
+        let grown = now.growth_since(CHARGED_USAGE.replace(now));
         self.add(grown);
         if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
+    }
+
+    /// Charges to this account the net bytes that the calling thread has allocated since `before`, in one poll of a
+    /// future. The thread may serve several sessions.
+    ///
+    /// [`Account::add_thread`] then measures from here. An index build or a COPY hands gigabytes to other threads,
+    /// piece by piece, and their sum would look like one buffer that is about to double.
+    pub fn add_poll(&self, before: ThreadUsage) {
+        let now = ThreadUsage::now();
+        if now != before {
+            self.add(now.growth_since(before));
+            CHARGED_USAGE.set(now);
+        }
     }
 
     /// Fails with 53200 if allocating `more` bytes would exceed the process's memory limit. Never waits for memory. To
