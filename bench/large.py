@@ -2,7 +2,7 @@
 
     ./dev bench large [--rows 10000000,100000000] [--steps read,delete,...] [--dir FOLDER]
 
-Each size gets a new cluster and the load; --steps chooses among the other steps. Each is timed until its answer and until the nodes are idle.
+Each size gets a new cluster and the load; --steps chooses the other steps, and their order. Each is timed until its answer and until the nodes are idle.
 Its cost is in seconds for a million rows of the table; that of `read` and `update` is for a million statements,
 and that of `add-node` for a million rows that have moved.
 `restore` replaces the cluster with a new one, which `check` then examines.
@@ -28,6 +28,7 @@ from tests.harness.arguments import positive
 from tests.harness.checks import Checks, wait_for
 
 STEPS = ["load", "read", "update", "index", "delete", "add-node", "drain", "backup", "restore", "check"]
+PREREQUISITES = {"drain": "add-node", "restore": "backup"}
 GROWTH_LIMIT, PEAK_LIMIT_GIB = 1.5, 1.1
 # After a tenth of the rows is deleted, the data files must shrink to this share of their size.
 DISK_SHARE_LIMIT = 0.95
@@ -199,8 +200,8 @@ def arguments():
     needed, free = DISK_RESERVE_BYTES + DISK_BYTES_PER_ROW * max(options.rows), shutil.disk_usage(options.dir).free
     if free < needed:
         parser.error(f"{max(options.rows):,} rows need {needed >> 30} GiB in {options.dir}, but only {free >> 30} are free")
-    steps = ["load", *options.steps] + ["add-node"] * ("drain" in options.steps) + ["backup"] * ("restore" in options.steps)
-    options.steps = [step for step in STEPS if step in steps]
+    steps = [each for step in ["load", *options.steps] for each in (PREREQUISITES.get(step), step) if each]
+    options.steps = list(dict.fromkeys(steps))
     return options
 
 

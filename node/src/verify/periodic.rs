@@ -1,7 +1,7 @@
 //! The background replica check: PD's node compares the replicas of one region after another, in an endless cycle.
 //!
 //! The check wakes a hibernating region, and reads the region once on each of its stores. At one region a minute, a
-//! thousand regions take most of a day.
+//! thousand regions take most of a day. Where hashing is slow, the pauses grow, so that it takes 5 % of the time at most.
 
 use std::{
     sync::{
@@ -24,6 +24,8 @@ use crate::pd::role::PdRole;
 /// The maximum number of times that one replica comparison polls for the hashes. Each poll waits a few seconds, and
 /// hashing a large region on a slow disk takes a minute or two.
 const LOOKS_AT_MOST: u32 = 24;
+/// The shortest pause after a comparison of equal replicas, as a multiple of its duration.
+const PAUSE_PER_COMPARISON: u32 = 20;
 
 /// Counts the outcomes of the background comparisons since the node started.
 #[derive(Debug, Default)]
@@ -54,15 +56,19 @@ impl PeriodicVerifier {
     /// Compares the replicas of one region after another, whenever this node is PD. Runs until the node stops.
     pub async fn run(self) {
         // The start key of the next region to check.
-        let mut at = Bytes::new();
+        let (mut at, mut pause) = (Bytes::new(), Duration::ZERO);
         loop {
-            self.clock.sleep(self.every).await;
+            self.clock.sleep(self.every.max(std::mem::take(&mut pause))).await;
             if !self.role.is_running() {
                 continue;
             }
             // If PD does not answer, try the same key again next time.
             if let Some(region) = self.region_at(&at).await {
-                self.verify_region(region.id).await;
+                let began = self.clock.now();
+                // Any other comparison may have spent its time waiting for a replica.
+                if self.verify_region(region.id).await == VerifyOutcome::Equal {
+                    pause = self.clock.now().since(began) * PAUSE_PER_COMPARISON;
+                }
                 at = region.range.end;
             }
         }
@@ -73,14 +79,15 @@ impl PeriodicVerifier {
         here.into_iter().next().and_then(|status| Region::try_from(status.region?).ok())
     }
 
-    async fn verify_region(&self, region: RegionId) {
+    async fn verify_region(&self, region: RegionId) -> VerifyOutcome {
         let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let answer = match self.verify_and_wait(region).await {
             Ok(answer) => answer,
             // Do not retry now. Either the region no longer exists, or the next cycle over all regions checks it.
             Err(error) => {
                 count(&self.counts.incomplete);
-                return tracing::info!(region = region.0, %error, "a region was not verified");
+                tracing::info!(region = region.0, %error, "a region was not verified");
+                return VerifyOutcome::Incomplete;
             }
         };
         let silent: Vec<_> = answer.replicas.iter().filter(|r| !r.answered).map(|r| (r.store_id, &r.trouble)).collect();
@@ -99,6 +106,7 @@ impl PeriodicVerifier {
                 tracing::error!(region = region.0, index, ?differences, ?silent, "REPLICAS OF A REGION DIFFER");
             }
         }
+        answer.outcome()
     }
 
     async fn verify_and_wait(&self, region: RegionId) -> Result<VerifyRegionResponse, PdError> {
