@@ -41,11 +41,12 @@ async fn the_statement_after_a_large_index_build_is_not_refused() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    rows(&client, "CREATE TABLE w AS SELECT n, n || repeat('x', 2000) AS s FROM generate_series(1, 80000) n").await;
-    for (n, statement) in (1..).zip(["CREATE INDEX ON w (s)", "ALTER TABLE w ALTER n TYPE bigint"]) {
-        rows(&client, statement).await;
-        assert_eq!(rows(&client, &format!("DELETE FROM w WHERE n = {n} RETURNING n")).await, n.to_string());
-    }
+    rows(&client, "CREATE TABLE w (n int PRIMARY KEY, s text)").await;
+    rows(&client, "INSERT INTO w SELECT n, md5(n::text) || repeat('x', 200) FROM generate_series(1, 100000) n").await;
+    // The entries are far larger than the rows, so the session's thread hands on much more memory than it receives.
+    rows(&client, "CREATE INDEX ON w (s, s, s, s, s, s, s, s, s, s)").await;
+    rows(&client, "DELETE FROM w WHERE n <= 5000").await;
+    assert_eq!(rows(&client, "SELECT min(n) FROM w").await, "5001");
 }
 
 #[tokio::test]
