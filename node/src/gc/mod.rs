@@ -71,7 +71,8 @@ struct SweepRecord {
 
 impl SweepRecord {
     /// Returns whether `safe_point` has passed the time of the region's next complete sweep. Those times follow from
-    /// the region's id, so they are spread over the day, and a restart or a new leader does not postpone them.
+    /// the region's id, so they are spread over the day. A leader that has not swept the region before that time
+    /// waits for the next one.
     fn needs_complete_sweep(&self, region: RegionId, safe_point: Timestamp) -> bool {
         let offset_ms = region.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) % COMPLETE_SWEEP_EVERY_MS;
         let period = |ts: Timestamp| (ts.physical_ms() + offset_ms) / COMPLETE_SWEEP_EVERY_MS;

@@ -1,7 +1,7 @@
 //! The background replica check: PD's node compares the replicas of one region after another, in an endless cycle.
 //!
 //! The check wakes a hibernating region, and reads the region once on each of its stores. At one region a minute, a
-//! thousand regions take most of a day. Where hashing is slow, the pauses grow, so that it takes 5 % of the time at most.
+//! thousand regions take most of a day. Where hashing is slow, the pauses grow with it.
 
 use std::{
     sync::{
