@@ -17,7 +17,7 @@ use crate::wire::{Build, ClusterVersion, Store};
 /// The oldest cluster version that this build supports.
 pub const OLDEST: u32 = 1;
 /// The newest cluster version that this build supports.
-pub const LATEST: u32 = 3;
+pub const LATEST: u32 = 4;
 
 /// A data format or behaviour that older builds do not know, and that is therefore enabled by the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +60,14 @@ pub enum Feature {
     RunLocks,
     /// A table's expiration expression, and the jobs that delete its expired rows.
     RowLevelTtl,
+    /// The dialect of PostgreSQL 18 in place of that of 15: its definitions, and its results of functions.
+    Postgres18,
+    /// The types of the extensions `postgis` and `cube`, the type `sparsevec`, and their indexes.
+    SpatialAndSparseTypes,
+    /// The scheduled jobs of the extension `pg_cron`.
+    CronJobs,
+    /// Transactions that PREPARE TRANSACTION has detached from their session.
+    PreparedTransactions,
 }
 
 impl Feature {
@@ -83,6 +91,10 @@ impl Feature {
             | Feature::RunLocks
             | Feature::RowLevelTtl
             | Feature::LogicalReplication => 3,
+            Feature::Postgres18
+            | Feature::SpatialAndSparseTypes
+            | Feature::CronJobs
+            | Feature::PreparedTransactions => 4,
         }
     }
 
@@ -97,7 +109,7 @@ impl Feature {
             Feature::VectorIndexes => "a vector index",
             Feature::RowTypeColumns => "a column of a row type",
             Feature::ExtendedObjects => "this kind of object",
-            Feature::ExtensionTypes => "a type of this extension",
+            Feature::ExtensionTypes | Feature::SpatialAndSparseTypes => "a type of this extension",
             Feature::SyncLedger => "the sync ledger",
             Feature::VoteWithoutData => "a vote of a replica without data",
             Feature::RunLocks => "a run lock",
@@ -105,6 +117,9 @@ impl Feature {
             Feature::SchemaJobs => "the job of a schema change",
             Feature::RowVersions => "the system column xmin",
             Feature::RowLevelTtl => "row-level TTL",
+            Feature::Postgres18 => "a feature of PostgreSQL 16 to 18",
+            Feature::CronJobs => "pg_cron",
+            Feature::PreparedTransactions => "PREPARE TRANSACTION",
             Feature::MixedForeignKeys => "a foreign key between these types",
             Feature::LogicalReplication => "logical replication or a backup schedule",
         }
