@@ -1,9 +1,9 @@
 """Nearest-neighbour searches through an hnsw index: three nodes, compared with pgvector with two synchronous standbys.
 
-    ./dev bench vectors [--rows 100000] [--dimensions 384] [--seconds 5] [--pgvector FOLDER] [--dir FOLDER]
+    ./dev bench vectors [--rows 100000] [--dimensions 384] [--seconds 5] [--dir FOLDER]
 
 Each system gets the lowest hnsw.ef_search that finds 95 % of the ten nearest rows. Prints the build time and the queries a second of one client.
-Fails when FlareDB has less than 0.7 of pgvector's speed in either. pgvector is installed from conda-forge with micromamba.
+Fails when FlareDB has less than 0.7 of pgvector's speed in either. pgvector runs in the PostgreSQL 18 of `./dev compat`.
 """
 
 import argparse
@@ -11,9 +11,7 @@ import contextlib
 import itertools
 import pathlib
 import random
-import shutil
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -27,7 +25,6 @@ NEIGHBOURS = 10
 QUERIES = 200
 ROUNDS = 3
 TOPICS = 200
-PACKAGES = ["--override-channels", "-c", "conda-forge", "postgresql=18.6", "pgvector=0.8.1"]
 BREADTHS = (10, 12, 15, 20, 25, 30, 40, 50, 60, 80, 100, 130, 160, 200, 260, 320, 400, 500, 650, 800, 1000)
 SEARCH = f"SELECT id FROM item ORDER BY embedding <=> %s::vector LIMIT {NEIGHBOURS}"
 
@@ -43,13 +40,6 @@ def embeddings(dimensions):
         start = source.randrange(len(noise) - dimensions)
         parts = zip(*source.sample(topics, 3), noise[start : start + dimensions])
         yield form % tuple([p * a + q * b + r * c + d for a, b, c, d in parts])
-
-
-def install_pgvector(folder):
-    if not shutil.which("micromamba"):
-        raise SystemExit("micromamba is missing: install it, or name a PostgreSQL with pgvector by --pgvector")
-    subprocess.run(["micromamba", "create", "--quiet", "-y", "-p", str(folder), *PACKAGES], check=True)
-    return folder
 
 
 def load(session, rows, dimensions):
@@ -96,7 +86,6 @@ def main():
     parser.add_argument("--rows", type=int, default=100_000)
     parser.add_argument("--dimensions", type=int, default=384)
     parser.add_argument("--seconds", type=float, default=5, help="the length of one round of queries")
-    parser.add_argument("--pgvector", type=pathlib.Path, help="the prefix of an installed PostgreSQL with pgvector")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     vectors = embeddings(options.dimensions)
@@ -105,7 +94,6 @@ def main():
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-vectors-", dir=options.dir)))
         folder.chmod(0o755)
         postgres = Postgres(folder / "postgres")
-        postgres.bin = (options.pgvector or install_pgvector(folder / "pgvector")).resolve() / "bin"
         systems = [FlareDB(folder / "flaredb", pinned=False), postgres]
         sessions = [stack.enter_context(pgbench.connect(stack.enter_context(system))) for system in systems]
         for session in sessions:

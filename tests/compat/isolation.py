@@ -1,11 +1,11 @@
-"""PostgreSQL's isolation specs on FlareDB, permutation by permutation beside PostgreSQL 15.
+"""PostgreSQL's isolation specs on FlareDB, permutation by permutation beside PostgreSQL 18.
 
     ./dev compat isolation [SPEC …] [--permutations N] [--jobs N] [--sources FOLDER] [--differences FILE]
 
-The specs come from Debian's source package of PostgreSQL 15; without names, all of its isolation_schedule run. A permutation agrees when each
+The specs come from Debian's source package of PostgreSQL 18; without names, all of its isolation_schedule run. A permutation agrees when each
 step has the same SQLSTATE, command tags, rows and notices on both servers, and waits for a lock on both or on neither. Rows may come in another
 order where the step asks for none, and plans of EXPLAIN are not compared. The first difference of any other permutation must have a line in
-tests/compat/isolation_differences.txt, or the command fails. The specs and PostgreSQL's answers are kept in the folder `isolation` of FlareDB's cache.
+tests/compat/isolation_differences.txt, or the command fails. The specs and PostgreSQL's answers are kept in the folder `isolation-18` of FlareDB's cache.
 """
 
 import argparse
@@ -28,7 +28,7 @@ from tests.harness.servers import FlareDB, Postgres
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
-CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb") / "isolation"
+CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb") / "isolation-18"
 TESTS = "src/test/isolation"
 CLASSES = ("unsupported", "legal", "internals")
 # Differences that leave all errors and rows the same.
@@ -41,7 +41,7 @@ def arguments():
     parser.add_argument("specs", nargs="*", help="names without .spec")
     parser.add_argument("--permutations", type=int, help="at most so many of each spec, evenly spread")
     parser.add_argument("--jobs", type=int, default=2, help="specs at a time, each on a node of its own")
-    parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 15")
+    parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 18")
     parser.add_argument("--differences", type=pathlib.Path, help="both runs of each permutation that differs go there")
     return parser.parse_args()
 

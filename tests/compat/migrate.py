@@ -17,7 +17,7 @@ import tempfile
 import time
 
 from tests.harness.checks import Checks, wait_for
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import POSTGRES_15, FlareDB, Postgres
 
 SHOP = pathlib.Path(__file__).resolve().parents[2] / "bench/workloads/shop"
 PATIENCE_SECONDS = 900
@@ -268,7 +268,7 @@ def main():
     parser.add_argument("--rate", type=int, default=200, help="transactions a second at the source")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--seed", type=int, default=1, help="for the times of the kills")
-    parser.add_argument("--postgres-bin", help="the folder of another PostgreSQL's programs")
+    parser.add_argument("--postgres-bin", default=POSTGRES_15, help="the folder of the source's programs (%(default)s)")
     options, checks = parser.parse_args(), Checks()
     if unknown := set(options.parts) - set(parts):
         parser.error(f"there is no part {unknown.pop()}")

@@ -1,4 +1,4 @@
-"""Runs PostgreSQL's regression files on FlareDB and on PostgreSQL 15, and compares the output of each statement.
+"""Runs PostgreSQL's regression files on FlareDB and on PostgreSQL 18, and compares the output of each statement.
 
     ./dev compat pg_regress [FILE … | all] [--sources FOLDER] [--differences FOLDER] [--reasons N]
 
@@ -7,7 +7,7 @@ and then the files in one database, so a file that needs another's objects must 
 and how the others differ. Row order is ignored without ORDER BY. EXPLAIN, C functions and psql's own commands run but are not compared.
 Fails if a statement's rows differ and pg_regress_explained.txt does not say why, or if less than 95 % of the default schedule agrees.
 
-The files come from Debian's source package of PostgreSQL 15, or from --sources. The sources and PostgreSQL's answers are cached.
+The files come from Debian's source package of PostgreSQL 18, or from --sources. The sources and PostgreSQL's answers are cached.
 """
 
 import argparse
@@ -26,7 +26,7 @@ import time
 
 from tests.compat.postgres_sources import fetch
 from tests.compat.psql_script import Answer, Script, agrees, answers, reason
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import FlareDB, Postgres, reference_bin
 
 REGRESS = "src/test/regress"
 DATABASE = "regression"
@@ -56,7 +56,7 @@ KINDS = {
 def arguments():
     parser = argparse.ArgumentParser(prog="./dev compat pg_regress", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("files", nargs="*", help="names without .sql")
-    parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 15")
+    parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 18")
     parser.add_argument("--differences", type=pathlib.Path, help="both answers of each statement that differs go there, as FILE.txt")
     parser.add_argument("--reasons", type=int, default=40, help="how many of the most frequent errors are listed")
     return parser.parse_args()
@@ -64,7 +64,7 @@ def arguments():
 
 def cached_sources(folder):
     """Returns the regression folder of Debian's sources, which the first call downloads into `folder`."""
-    cached = CACHE / "pg_regress" / "sources"
+    cached = CACHE / "pg_regress" / "sources-18"
     if not cached.exists():
         cached.parent.mkdir(parents=True, exist_ok=True)
         shutil.move(fetch(folder, REGRESS) / REGRESS, cached)
@@ -99,7 +99,7 @@ def run(server, scripts, folder):
 
 def expected(scripts, folder):
     """Returns PostgreSQL's answers to each script. They depend on the earlier scripts, so the cache has one entry for the whole list."""
-    digest = hashlib.sha256(subprocess.run(["psql", "--version"], check=True, capture_output=True).stdout)
+    digest = hashlib.sha256(subprocess.run([reference_bin() / "psql", "--version"], check=True, capture_output=True).stdout)
     for text in (os.environ.get("PGOPTIONS", ""), *("".join(script.out) for script in scripts)):
         digest.update(text.encode(errors="surrogateescape"))
     cached = CACHE / "pg_regress" / f"{digest.hexdigest()[:16]}.json"

@@ -5,6 +5,8 @@ import re
 import subprocess
 import typing
 
+from tests.harness.servers import reference_bin
+
 # Time limits, many times what a statement and a file take on PostgreSQL.
 STATEMENT_SECONDS = 20
 FILE_SECONDS = 900
@@ -130,7 +132,7 @@ class Script:
 
 def answers(script, port, folder, database="postgres"):
     """Returns an `Answer` by statement number. Statements after a lost connection have no entry."""
-    command = ["psql", "-X", "-a", "-q", "-h", "127.0.0.1", "-p", str(port), "-U", "postgres", "-d", database]
+    command = [reference_bin() / "psql", "-X", "-a", "-q", "-h", "127.0.0.1", "-p", str(port), "-U", "postgres", "-d", database]
     environment = {
         **os.environ,
         "PG_ABS_SRCDIR": str(folder),

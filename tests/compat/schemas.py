@@ -1,4 +1,4 @@
-"""The schemas of public applications on FlareDB, statement by statement beside PostgreSQL 15.
+"""The schemas of public applications on FlareDB, statement by statement beside PostgreSQL 18.
 
     ./dev compat schemas [NAME …] [--dir FOLDER] [--differences FILE]
 
@@ -20,7 +20,7 @@ import time
 
 from tests.compat.psql_script import Script, answers, reason
 from tests.harness import pgbench
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import FlareDB, Postgres, reference_bin
 
 LIMIT_RATIO = 0.99
 # The packages of each application, and patterns of its files below usr/share, in their order.
@@ -76,7 +76,7 @@ def run(name, script, server, folder):
     began = time.monotonic()
     results = answers(script, server.sql_port(), folder, name)
     took = time.monotonic() - began
-    command = ["pg_dump", "--schema-only", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", name]
+    command = [reference_bin() / "pg_dump", "--schema-only", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", name]
     dump = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace").stdout
     pgbench.execute(server, f"DROP DATABASE {name}")
     return results, took, collections.Counter(line for line in dump.splitlines() if line and not line.startswith(("--", "\\")))

@@ -1,4 +1,4 @@
-"""Runs SQLite's sqllogictest corpus on FlareDB. Only records that PostgreSQL 15 passes count.
+"""Runs SQLite's sqllogictest corpus on FlareDB. Only records that PostgreSQL 18 passes count.
 
     ./dev compat sqllogictest [FILE …] [--repository URL] [--sources FOLDER] [--share 0.01] [--seed N] [--differences FILE]
 

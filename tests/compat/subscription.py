@@ -1,6 +1,6 @@
 """A subscription in FlareDB follows PostgreSQL or another FlareDB through each feature of logical replication.
 
-    ./dev compat subscription [--publisher postgresql-15|postgresql-18|flaredb] [--subscriber flaredb|postgresql-15] [--only CASE] [--dir FOLDER]
+    ./dev compat subscription [--publisher postgresql-15|postgresql-18|flaredb] [--subscriber flaredb|postgresql-15] [--only CASE]
 
 The cases run at once, each in a database of its own. `--subscriber postgresql-15` shows that they are fair, and leaves out those in which
 PostgreSQL loses data silently.
@@ -18,10 +18,8 @@ import traceback
 
 import psycopg
 
-from tests.compat.clients.installs import newest_postgres
-from tests.compat.replication.consumers import POSTGRES_15
 from tests.harness.checks import Checks, wait_for
-from tests.harness.servers import FlareDB, Postgres
+from tests.harness.servers import POSTGRES_15, FlareDB, Postgres, reference_bin
 
 PATIENCE_SECONDS = 90
 CASES = []
@@ -30,11 +28,11 @@ LONG = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 400) i)"
 
 
 class LogicalPostgres(Postgres):
-    """PostgreSQL that can publish and subscribe. `version` is such as postgresql-18, which is installed into `installs`."""
+    """PostgreSQL that can publish and subscribe. `version` is postgresql-15 or postgresql-18."""
 
-    def __init__(self, folder, version, installs):
+    def __init__(self, folder, version):
         super().__init__(folder, standbys=0)
-        self.bin = POSTGRES_15 if version == "postgresql-15" else newest_postgres(installs)
+        self.bin = POSTGRES_15 if version == "postgresql-15" else reference_bin()
 
     def __enter__(self):
         super().__enter__()
@@ -342,8 +340,8 @@ def ask_for_passwords(publisher):
         publisher.sql("SELECT pg_reload_conf()")
 
 
-def server(kind, folder, installs):
-    return FlareDB(folder, pinned=False, count=1) if kind == "flaredb" else LogicalPostgres(folder, kind, installs)
+def server(kind, folder):
+    return FlareDB(folder, pinned=False, count=1) if kind == "flaredb" else LogicalPostgres(folder, kind)
 
 
 def run(function, publisher, subscriber):
@@ -362,7 +360,6 @@ def main():
     parser.add_argument("--publisher", choices=("postgresql-15", "postgresql-18", "flaredb"), default="postgresql-15")
     parser.add_argument("--subscriber", choices=("flaredb", "postgresql-15"), default="flaredb")
     parser.add_argument("--only", action="append", choices=[function.__name__ for function in CASES], help="may be repeated")
-    parser.add_argument("--dir", type=lambda text: pathlib.Path(text).resolve(), help="keeps PostgreSQL 18 for the next run")
     options, checks = parser.parse_args(), Checks()
     cases = [function for function in CASES if options.subscriber == "flaredb" or not hasattr(function, "needs_flaredb")]
     cases = [function for function in cases if not options.only or function.__name__ in options.only]
@@ -370,8 +367,7 @@ def main():
         folder = pathlib.Path(name)
         # PostgreSQL runs as another user than root.
         folder.chmod(0o755)
-        installs = options.dir or folder
-        with server(options.publisher, folder / "publisher", installs) as publisher, server(options.subscriber, folder / "subscriber", installs) as subscriber:
+        with server(options.publisher, folder / "publisher") as publisher, server(options.subscriber, folder / "subscriber") as subscriber:
             ask_for_passwords(publisher)
             with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
                 for function, failure in zip(cases, pool.map(lambda function: run(function, publisher, subscriber), cases)):

@@ -11,6 +11,14 @@ import time
 
 READY_SECONDS = 60
 TICKS = os.sysconf("SC_CLK_TCK")
+POSTGRES_15 = pathlib.Path("/usr/lib/postgresql/15/bin")
+
+
+def reference_bin():
+    """The folder of PostgreSQL 18's programs."""
+    if not os.environ.get("FLAREDB_POSTGRES_BIN"):
+        raise SystemExit("set FLAREDB_POSTGRES_BIN to the folder of PostgreSQL 18's programs, as ./dev compat does")
+    return pathlib.Path(os.environ["FLAREDB_POSTGRES_BIN"])
 
 
 def free_ports(count):
@@ -204,7 +212,7 @@ class Postgres:
     """A primary and its standbys."""
 
     name = "PostgreSQL"
-    bin = None  # The folder of the server's programs. The default is that of the newest system package.
+    bin = None  # The folder of the server's programs. The default is FLAREDB_POSTGRES_BIN, or else that of the newest system package.
 
     def __init__(self, folder, standbys=2, connections=100):
         self.folder, self.standbys, self.connections = folder, range(1, standbys + 1), connections
@@ -214,6 +222,7 @@ class Postgres:
         self.folder.mkdir()
         if os.getuid() == 0:
             shutil.chown(self.folder, "postgres", "postgres")
+        self.bin = self.bin or os.environ.get("FLAREDB_POSTGRES_BIN")
         self.bin = self.bin or max(glob.glob("/usr/lib/postgresql/*/bin"), default=None, key=lambda p: int(p.split("/")[-2]))
         if self.bin is None:
             raise SystemExit("PostgreSQL's server is missing: apt-get install postgresql")

@@ -87,7 +87,7 @@ CREATE PUBLICATION filtered FOR TABLE checked WHERE (pg_catalog.abs(n) OPERATOR(
 -- A text that is shown under this search path must name what the path hides.
 SELECT pg_get_expr(polqual, polrelid) ~ 'OPERATOR\(pg_catalog.>=\) 1', pg_get_expr(polqual, polrelid) ~ 'pg_catalog.abs\(n\)' FROM pg_policy WHERE polname = 'reads';
 
-\! pg_dump original | psql -Xq -v ON_ERROR_STOP=1 -o /dev/null restored 2>&1 | grep -v wal_level
+\! "$FLAREDB_POSTGRES_BIN/pg_dump" original | "$FLAREDB_POSTGRES_BIN/psql" -Xq -v ON_ERROR_STOP=1 -o /dev/null restored 2>&1 | grep -v wal_level
 \connect original
 \ir dump_matrix.psql
 \connect restored

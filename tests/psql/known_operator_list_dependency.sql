@@ -8,4 +8,4 @@ CREATE DATABASE restored;
 CREATE FUNCTION same_parity(int, int) RETURNS bool LANGUAGE sql IMMUTABLE AS 'SELECT $1 % 2 = $2 % 2';
 CREATE OPERATOR === (function = same_parity, leftarg = int, rightarg = int);
 CREATE DOMAIN odd AS int CHECK (VALUE === ANY (ARRAY[3, 5]));
-\! pg_dump original | psql -Xq -o /dev/null restored
+\! "$FLAREDB_POSTGRES_BIN/pg_dump" original | "$FLAREDB_POSTGRES_BIN/psql" -Xq -o /dev/null restored

@@ -1,4 +1,7 @@
-//! Runs a real PostgreSQL on a loopback port, as the oracle for what statements should return.
+//! Runs a real PostgreSQL on a loopback port.
+//!
+//! The *reference* is PostgreSQL 18, the oracle for what statements should return. `./dev compat` installs it. Tests
+//! that need just any PostgreSQL take the system's, so that `./dev test` needs only Debian's packages.
 
 use std::{
     fs,
@@ -12,8 +15,8 @@ use tokio_postgres::Client;
 
 use crate::{cluster::connect, ports::Port};
 
-/// The PostgreSQL version that FlareDB matches. Other versions may answer differently.
-pub const VERSION: &str = "15";
+/// The environment variable that names the folder of the reference's programs.
+pub const REFERENCE_BIN: &str = "FLAREDB_POSTGRES_BIN";
 
 /// The server's `max_connections`. It is set high to avoid a bug in PostgreSQL's SERIALIZABLE that allows write skew.
 ///
@@ -27,24 +30,35 @@ const INITDB_ARGUMENTS: [&str; 9] =
 
 /// A server with an empty database. It is stopped when this value is dropped.
 pub struct Postgres {
+    bin: PathBuf,
     dir: tempfile::TempDir,
     port: Port,
 }
 
 impl Postgres {
-    /// Starts a server with FlareDB's settings: UTF-8, collation C, Unicode character classes, time zone UTC.
+    /// Starts the system's PostgreSQL, of whatever version.
     pub fn start() -> Postgres {
+        Postgres::start_from(system_bin())
+    }
+
+    /// Starts the reference. Panics unless [`REFERENCE_BIN`] is set.
+    pub fn start_reference() -> Postgres {
+        Postgres::start_from(reference_bin())
+    }
+
+    /// Starts a server with FlareDB's settings: UTF-8, collation C, Unicode character classes, time zone UTC.
+    fn start_from(bin: PathBuf) -> Postgres {
         let dir = tempfile::Builder::new().prefix("postgres-test-").tempdir().expect("temporary folder");
         if is_root() {
             let owned = Command::new("chown").arg("postgres").arg(dir.path()).status().expect("chown runs");
             assert!(owned.success(), "there is a user postgres (apt-get install postgresql)");
         }
-        let server = Postgres { dir, port: Port::reserve() };
+        let server = Postgres { bin, dir, port: Port::reserve() };
         server.create_data_directory();
         let log = server.dir.path().join("log").display().to_string();
         let options = format!(
             "-p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories='' -c fsync=off -c jit=off -c timezone=UTC \
-             -c max_connections={CONNECTIONS_MAX} -c wal_level=logical",
+             -c max_connections={CONNECTIONS_MAX} -c wal_level=logical -c max_prepared_transactions=20",
             server.port.number()
         );
         server.run("pg_ctl", &["-l", &log, "-o", &options, "-w", "start"]);
@@ -54,7 +68,7 @@ impl Postgres {
     /// Creates the data directory by copying a cached template, which is ten times faster than initdb. If there is no
     /// template yet, runs initdb and saves the result as the template.
     fn create_data_directory(&self) {
-        let (data, template) = (self.dir.path().join("data"), template_path());
+        let (data, template) = (self.dir.path().join("data"), template_path(&self.bin));
         if template.is_dir() {
             return assert!(copy_folder(&template, &data), "{} can be copied", template.display());
         }
@@ -91,12 +105,12 @@ impl Postgres {
 
     fn run(&self, program: &str, arguments: &[&str]) {
         let done = self.command(program, arguments).status();
-        assert!(done.is_ok_and(|status| status.success()), "{program} of PostgreSQL {VERSION}");
+        assert!(done.is_ok_and(|status| status.success()), "{program} of {}", self.bin.display());
     }
 
     /// Builds the command for a PostgreSQL program. The server refuses to run as root, so root runs it as postgres.
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let program = bin_dir().join(program);
+        let program = self.bin.join(program);
         let mut command = match is_root() {
             true => {
                 let mut command = Command::new("runuser");
@@ -120,11 +134,11 @@ impl Drop for Postgres {
 }
 
 /// Returns the path of the cached template data directory, next to the test binary. The name contains a hash of the OS
-/// user, initdb's modification time and its arguments, so that a stale template is not reused.
-fn template_path() -> PathBuf {
-    let installed = fs::metadata(bin_dir().join("initdb")).and_then(|file| file.modified()).ok();
+/// user, initdb's path, modification time and arguments, so that a stale template is not reused.
+fn template_path(bin: &Path) -> PathBuf {
+    let installed = fs::metadata(bin.join("initdb")).and_then(|file| file.modified()).ok();
     let mut hasher = DefaultHasher::new();
-    (rustix::process::geteuid().as_raw(), installed, INITDB_ARGUMENTS).hash(&mut hasher);
+    (rustix::process::geteuid().as_raw(), bin, installed, INITDB_ARGUMENTS).hash(&mut hasher);
     let binary = std::env::current_exe().expect("the path of the test's binary");
     binary.with_file_name(format!("postgres-template-{:x}", hasher.finish()))
 }
@@ -139,9 +153,14 @@ fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// The folder of the server's programs: Debian's, or the one of the `pg_config` in PATH.
-fn bin_dir() -> PathBuf {
-    let debian = Path::new("/usr/lib/postgresql").join(VERSION).join("bin");
+/// Returns the folder of the reference's programs. Panics unless [`REFERENCE_BIN`] is set.
+pub fn reference_bin() -> PathBuf {
+    std::env::var_os(REFERENCE_BIN).expect("FLAREDB_POSTGRES_BIN is set, as `./dev compat` does it").into()
+}
+
+/// The folder of the system's PostgreSQL: Debian 12's, or the one of the `pg_config` in PATH.
+fn system_bin() -> PathBuf {
+    let debian = PathBuf::from("/usr/lib/postgresql/15/bin");
     if fs::exists(debian.join("postgres")).is_ok_and(|exists| exists) {
         return debian;
     }

@@ -1,4 +1,4 @@
-"""The test suites of public clients on PostgreSQL 15 and on FlareDB.
+"""The test suites of public clients on PostgreSQL 18 and on FlareDB.
 
     ./dev compat client-suites [--only SUITE,…] [--apps APP,…] [--app-seconds N] [--differences FILE] [--dir FOLDER] [--mirror BASE]
 

@@ -1,8 +1,8 @@
 """Smoke tests of public drivers and ORMs in pinned versions.
 
-    ./dev compat clients [--only CLIENT,…] [--postgres | --tls postgres|direct] [--dir FOLDER] [--newest-bin FOLDER]
+    ./dev compat clients [--only CLIENT,…] [--postgres | --tls postgres|direct] [--dir FOLDER]
 
-pip, npm, cargo and micromamba install the clients into a temporary folder, or into --dir for reuse; JDBC and psqlODBC come from Debian.
+pip, npm and cargo install the clients into a temporary folder, or into --dir for reuse; JDBC and psqlODBC come from Debian.
 Each client runs its steps in a new database of a three-node cluster. --postgres runs them on PostgreSQL too, which shows whether the
 client or FlareDB is at fault. Fails when a step fails. A client with a missing prerequisite is reported as skipped.
 """
@@ -21,8 +21,7 @@ from tests.harness.servers import FlareDB, Postgres, SecuredFlareDB
 
 # The clients that read the password and the certificate from libpq's environment variables.
 WITH_TLS = ["asyncpg", "sqlalchemy", "sequelize", "typeorm", "knex", "drizzle", "prisma"]
-DUMPS = ["pg_dump", "pg_dump_newest"]
-CLIENTS = [*WITH_TLS, "sqlx", "diesel", "jdbc", "odbc", "pgvector", *DUMPS]
+CLIENTS = [*WITH_TLS, "sqlx", "diesel", "jdbc", "odbc", "pgvector", "pg_dump"]
 # The time limit of a client, many times what any of them needs.
 CLIENT_SECONDS = 120
 
@@ -33,7 +32,6 @@ def arguments():
     parser.add_argument("--postgres", action="store_true", help="run them on PostgreSQL too")
     parser.add_argument("--tls", choices=["postgres", "direct"], help="log in by SCRAM, with sslmode=verify-full and this sslnegotiation")
     parser.add_argument("--dir", type=pathlib.Path, help="where the clients are kept")
-    parser.add_argument("--newest-bin", type=pathlib.Path, help="the folder of the newest pg_dump, instead of conda-forge's")
     options = parser.parse_args()
     options.only = options.only.split(",")
     if unknown := set(options.only) - set(CLIENTS):
@@ -53,13 +51,13 @@ def main():
         installed = (options.dir or folder / "installed").resolve()
         installed.mkdir(parents=True, exist_ok=True)
         servers = [(SecuredFlareDB if options.tls else FlareDB)(folder / "flaredb")]
-        if options.postgres or set(DUMPS) & set(options.only):
+        if options.postgres or "pg_dump" in options.only:
             servers.append(Postgres(folder / "postgres"))
         servers = [stack.enter_context(server) for server in servers]
         if options.tls:
             os.environ.update(servers[0].login, PGSSLNEGOTIATION=options.tls)
         tried = servers if options.postgres else servers[:1]
-        ends = {f"{name} on {server.name}": run(name, server, servers, installed, options) for name in options.only for server in tried}
+        ends = {f"{name} on {server.name}": run(name, server, servers, installed) for name in options.only for server in tried}
     failed, skipped = (", ".join(name for name in ends if ends[name] == end) for end in ("FAILED", "SKIPPED"))
     if failed:
         raise SystemExit(f"failed: {failed}")
@@ -81,16 +79,15 @@ def steps(name, port, installed):
     return passed, count, "" if held else f"{output}exit status {done.returncode}"
 
 
-def run(name, server, servers, installed, options):
+def run(name, server, servers, installed):
     """Runs a client, and prints and returns its status."""
     port = str(server.sql_port())
     try:
         if name == "pgvector" and "vector" not in dump.psql(port, "postgres", "SELECT name FROM pg_available_extensions").split():
             raise installs.Missing("the server has no pgvector")
-        if name in DUMPS:
-            program = "pg_dump" if name == "pg_dump" else str((options.newest_bin or installs.newest_postgres(installed)) / "pg_dump")
-            name = dump.version(program)
-            passed, count, problem = dump.steps(program, port, str(servers[-1].sql_port()))
+        if name == "pg_dump":
+            name = dump.version()
+            passed, count, problem = dump.steps(port, str(servers[-1].sql_port()))
         else:
             passed, count, problem = steps(name, port, installed)
     except installs.Missing as missing:

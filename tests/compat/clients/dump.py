@@ -1,6 +1,7 @@
 """Dumps a database with every kind of object, restores it into both systems and dumps it again. All dumps must be equal."""
 
 import difflib
+import os
 import re
 import subprocess
 
@@ -154,10 +155,10 @@ SELECT id FROM place WHERE id > 0 ORDER BY h <=> '[1,2,0.25]' LIMIT 1;
 HAS_VECTOR = "SELECT 'is available' FROM pg_available_extensions WHERE name = 'vector';"
 ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
-# The only lines that may differ; they are left out before a dump is compared or restored. The server's version, a word that is new in
-# each dump, and a setting of pg_dump 17 and later that version 15 does not have. PostgreSQL 15.20 gives each column the option
-# `pg_attver`, which pg_dump 18.6 takes for the user's.
-OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict|SET transaction_timeout) .*\n|^ALTER .* SET \(pg_attver=\d+\);\n", re.MULTILINE)
+# The only lines that may differ; they are left out before a dump is compared or restored. The server's version, and a word that is new
+# in each dump.
+OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict) .*\n", re.MULTILINE)
+PG_DUMP = os.path.join(os.environ.get("FLAREDB_POSTGRES_BIN", ""), "pg_dump")
 
 
 class Wrong(Exception):
@@ -176,12 +177,12 @@ def psql(port, database, script):
     return output_of("psql", port, "-d", database, "-X", "-q", "-A", "-v", "ON_ERROR_STOP=1", script=script)
 
 
-def version(program):
-    return "pg_dump " + subprocess.check_output([program, "--version"], text=True).split()[2]
+def version():
+    return "pg_dump " + subprocess.check_output([PG_DUMP, "--version"], text=True).split()[2]
 
 
-def dumped(program, port, database):
-    return OF_ONE_DUMP.sub("", output_of(program, port, database))
+def dumped(port, database):
+    return OF_ONE_DUMP.sub("", output_of(PG_DUMP, port, database))
 
 
 def new(port, database, script):
@@ -192,14 +193,14 @@ def new(port, database, script):
     psql(port, database, script)
 
 
-def go_round(program, first, servers, objects=OBJECTS, questions=QUESTIONS):
+def go_round(first, servers, objects=OBJECTS, questions=QUESTIONS):
     """A database of the server at the port `first` is restored into all of `servers`."""
     new(first, "dump_first", objects)
-    wanted = dumped(program, first, "dump_first")
+    wanted = dumped(first, "dump_first")
     answers = []
     for port in servers:
         new(port, "dump_restored", wanted)
-        again = dumped(program, port, "dump_restored")
+        again = dumped(port, "dump_restored")
         if again != wanted:
             lines = difflib.unified_diff(wanted.splitlines(), again.splitlines(), first, port, n=1, lineterm="")
             raise Wrong("dumps differ:\n" + "\n".join(lines))
@@ -208,17 +209,17 @@ def go_round(program, first, servers, objects=OBJECTS, questions=QUESTIONS):
         raise Wrong("restored databases answer otherwise:\n" + "\n".join(answers))
 
 
-def steps(program, port, postgres):
+def steps(port, postgres):
     """Runs the round trips between the server at `port` and PostgreSQL. Returns the number passed, the total, and the failures."""
     rounds, problems = {"from this server": port, "from PostgreSQL": postgres}, []
     for name, first in rounds.items():
         try:
             for server in {port, postgres}:
                 psql(server, "postgres", ROLE)
-            go_round(program, first, (port, postgres))
+            go_round(first, (port, postgres))
             with_vectors = [server for server in (port, postgres) if "is available" in psql(server, "postgres", HAS_VECTOR)]
             if first in with_vectors:
-                go_round(program, first, with_vectors, VECTORS, VECTOR_QUESTIONS)
+                go_round(first, with_vectors, VECTORS, VECTOR_QUESTIONS)
         except Wrong as wrong:
             problems.append(f"FAILED {name}: {wrong}")
     return len(rounds) - len(problems), len(rounds), "\n".join(problems)

@@ -144,10 +144,10 @@ def langchain_stores(session):
 
 
 def pg_dump_round_trip(_):
-    first = dump.dumped("pg_dump", PORT, "client")
+    first = dump.dumped(PORT, "client")
     assert "USING hnsw (((v)::public.halfvec(3)) public.halfvec_l2_ops)" in first, first
     dump.new(PORT, "restored", first)
-    same(dump.dumped("pg_dump", PORT, "restored"), first)
+    same(dump.dumped(PORT, "restored"), first)
     search = "SELECT id FROM item ORDER BY v::halfvec(3) <-> '[100.25,1,1]' LIMIT 3"
     uses(dump.psql(PORT, "restored", f"EXPLAIN {search}"), "by_cast")
     same(dump.psql(PORT, "restored", search).split()[1:4], [str(number) for number in NEAREST])

@@ -23,7 +23,6 @@ NODE = {
     "prisma": ["prisma@7.10.1", "@prisma/client@7.10.1", "@prisma/adapter-pg@7.10.1", PRISMA_ENGINE],
 }
 PG = "pg@8.23.1"
-NEWEST_POSTGRES = "postgresql=18.6"
 JDBC = pathlib.Path("/usr/share/java/postgresql.jar")
 
 
@@ -56,14 +55,3 @@ def command(folder, name):
     project = shutil.copytree(HERE / "rust", folder / "rust", dirs_exist_ok=True)
     subprocess.run(["cargo", "build", "--quiet", "--target-dir", "target", "--bin", f"first_{name}"], cwd=project, check=True)
     return [project / f"target/debug/first_{name}"]
-
-
-def newest_postgres(folder):
-    """Installs the newest pinned PostgreSQL. Returns the folder with its executables."""
-    prefix = folder / "postgresql"
-    if not (prefix / "bin/pg_dump").exists():
-        if not shutil.which("micromamba"):
-            raise Missing("install micromamba, or name a folder with --newest-bin")
-        channel = ["--override-channels", "-c", "conda-forge"]
-        subprocess.run(["micromamba", "create", "--quiet", "-y", "-p", prefix, *channel, NEWEST_POSTGRES], check=True)
-    return prefix / "bin"

@@ -48,7 +48,7 @@ impl Instance {
     pub fn start(engine: Engine, nodes: usize) -> Instance {
         match engine {
             Engine::FlareDb => Instance::FlareDb(EmbeddedCluster::start(nodes).expect("the cluster starts")),
-            Engine::PostgreSql => Instance::PostgreSql(Postgres::start()),
+            Engine::PostgreSql => Instance::PostgreSql(Postgres::start_reference()),
         }
     }
 

@@ -4,6 +4,7 @@
 //! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
 //! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
 //! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.
+//! A script that runs a program of `$FLAREDB_POSTGRES_BIN`, such as pg_dump, is ignored unless that variable is set.
 
 mod engine;
 mod psql;
@@ -17,7 +18,7 @@ use std::{
 };
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use tests::{known_failures, source};
+use tests::{known_failures, postgres::REFERENCE_BIN, source};
 
 use crate::engine::{Engine, Instance};
 
@@ -59,10 +60,13 @@ fn main() {
             let is_listed = listed.contains(&script);
             listed.retain(|name| *name != script);
             let name = format!("{}::{script}", engine.name());
-            trials.push(Trial::test(name.clone(), move || match arguments.exact {
+            let is_ignored = std::env::var_os(REFERENCE_BIN).is_none()
+                && std::fs::read_to_string(&file).is_ok_and(|text| text.contains(REFERENCE_BIN));
+            let trial = Trial::test(name.clone(), move || match arguments.exact {
                 true => check_differences(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
                 false => run_in_own_process(&name),
-            }));
+            });
+            trials.push(trial.with_ignored_flag(is_ignored));
         }
     }
     assert!(listed.is_empty(), "tests/known_failures.txt names scripts that do not exist: {listed:?}");

@@ -45,7 +45,7 @@ impl Servers {
             Subject::FlareDb(_) => (0..workers).map(launch).collect(),
             Subject::Control => Vec::new(),
         };
-        let postgres = Postgres::start();
+        let postgres = Postgres::start_reference();
         for cluster in &clusters {
             cluster.wait_ready().await;
         }

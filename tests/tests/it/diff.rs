@@ -15,6 +15,7 @@ async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report
 
 /// A short run that checks only for wrong rows. `./dev compat diff` uses other seeds, and also fails on unexpected errors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn random_statements_touch_the_same_rows() {
     for subject in ["auto", "force"].map(Subject::FlareDb) {
         let report = compare(3..5, 1_500, subject).await;
@@ -24,6 +25,7 @@ async fn random_statements_touch_the_same_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn mended_differences_stay_mended() {
     let folder = std::fs::read_dir(source::root().join("tests/differences")).expect("tests/differences is readable");
     let scripts = folder.map(|file| std::fs::read_to_string(file.expect("an entry").path()).expect("a script"));
@@ -37,6 +39,7 @@ async fn mended_differences_stay_mended() {
 
 /// If two PostgreSQL plans give different answers, the statement is not deterministic and must not be generated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn every_answer_is_certain() {
     let report = compare(1..21, 5_000, Subject::Control).await;
     assert!(report.failures().is_empty(), "{}", report.failures().join("\n"));
@@ -44,6 +47,7 @@ async fn every_answer_is_certain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn random_programs_agree() {
     let options = program::Options { workers: 2, checks_integrity: true, shows_known: false, columnar: "auto" };
     let seeds = [1, 2, 3, 4, 6, 7, 11, 12, 13, 14, 17, 18, 19, 21, 23, 24, 26, 30, 31, 34];
@@ -57,6 +61,7 @@ async fn random_programs_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn recorded_programs_agree() {
     let scripts = std::fs::read_to_string(source::root().join("tests/programs.txt")).expect("the file is readable");
     let differ = program::replay_programs(&scripts, true).await.expect("the programs run");
@@ -65,6 +70,7 @@ async fn recorded_programs_agree() {
 
 /// These test programs give different results on the two servers on purpose: their data depends on the server's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn programs_show_differences_in_answers_contents_and_waits() {
     let table = "a> CREATE TABLE t AS SELECT (version() LIKE '%FlareDB%')::int AS n";
     let cases = [

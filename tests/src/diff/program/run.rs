@@ -97,7 +97,7 @@ pub fn script(seed: u64) -> String {
 }
 
 async fn start_postgres() -> Result<Postgres> {
-    let postgres = Postgres::start();
+    let postgres = Postgres::start_reference();
     postgres.connect().await?.batch_execute(ROLES).await?;
     Ok(postgres)
 }

@@ -5,12 +5,14 @@ use std::{process::Command, time::Duration};
 use anyhow::ensure;
 use tests::{
     cluster::{Cluster, connect, output, refusal, rows},
+    postgres::reference_bin,
     wait,
 };
 use tokio_postgres::Client;
 
 const TTL: &str = "ttl_expiration_expression = 'e', ttl_job_interval = '1s'";
 const JOBS: &str = "flaredb.jobs WHERE kind = 'expired rows'";
+const OPTIONS: &str = "SELECT relname, unnest(reloptions) FROM pg_class WHERE relname IN ('t', 'l', 'h')";
 
 async fn start(nodes: usize) -> (Cluster, Client) {
     let cluster = Cluster::start_ready(nodes).await;
@@ -139,33 +141,52 @@ async fn subscribed_tables_and_partitions_of_other_owners_keep_their_rows() {
     wait_for(&client, count, "0").await;
 }
 
-#[tokio::test]
-async fn a_dump_keeps_the_parameters_and_a_restore_pauses_them() {
-    let ((cluster, client), (other, other_client)) = (start(1).await, start(1).await);
-    let (node, dump, backup) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"), cluster.dir().join("backup"));
+/// Creates a table with TTL and two tables that are modelled on it. Returns the rows of [`OPTIONS`].
+async fn create_tables_with_options(client: &Client) -> String {
     let setup = r#"CREATE TABLE t (k int PRIMARY KEY, "a\,b" timestamptz)
         WITH (ttl_job_interval = '1 s', ttl_expiration_expression = $$"a\,b" + interval '1 day'$$);
         INSERT INTO t VALUES (1, now()); CREATE TABLE l (LIKE t INCLUDING ALL); CREATE TABLE h () INHERITS (t)"#;
-    rows(&client, setup).await;
-    let options = "SELECT relname, unnest(reloptions) FROM pg_class WHERE relname IN ('t', 'l', 'h')";
-    let expected = rows(&client, options).await;
-    assert_eq!(expected.lines().count(), 2, "{expected}");
+    rows(client, setup).await;
+    let options = rows(client, OPTIONS).await;
+    assert_eq!(options.lines().count(), 2, "{options}");
+    options
+}
+
+#[tokio::test]
+async fn a_restore_pauses_the_parameters() {
+    let ((cluster, client), (other, other_client)) = (start(1).await, start(1).await);
+    let (node, backup) = (&cluster.nodes()[0], cluster.dir().join("backup"));
+    let expected = create_tables_with_options(&client).await;
 
     let address = |database: &str| format!("{} dbname={database}", node.connection());
     output(node.command("backup").arg("--to").arg(&backup)).unwrap();
     output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
     output(node.command("restore").args(["--database", "postgres", "--as", "past", "--from"]).arg(&backup)).unwrap();
     for copy in [other_client, connect(&address("past")).await.unwrap()] {
-        assert!(rows(&copy, options).await.contains("t|ttl_pause=true"));
+        assert!(rows(&copy, OPTIONS).await.contains("t|ttl_pause=true"));
         rows(&copy, "ALTER TABLE t RESET (ttl_pause)").await;
-        assert_eq!(rows(&copy, options).await, expected);
+        assert_eq!(rows(&copy, OPTIONS).await, expected);
     }
+}
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
+async fn a_dump_keeps_the_parameters() {
+    let (cluster, client) = start(1).await;
+    let (node, dump) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"));
+    let address = |database: &str| format!("{} dbname={database}", node.connection());
+    let expected = create_tables_with_options(&client).await;
     rows(&client, "CREATE DATABASE twin").await;
-    output(Command::new("pg_dump").arg("-f").arg(&dump).arg(node.connection())).unwrap();
-    output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(address("twin"))).unwrap();
+    output(Command::new(reference_bin().join("pg_dump")).arg("-f").arg(&dump).arg(node.connection())).unwrap();
+    output(
+        Command::new(reference_bin().join("psql"))
+            .args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"])
+            .arg(&dump)
+            .arg(address("twin")),
+    )
+    .unwrap();
     let twin = connect(&address("twin")).await.unwrap();
-    assert_eq!(rows(&twin, options).await, expected);
+    assert_eq!(rows(&twin, OPTIONS).await, expected);
     rows(&twin, "INSERT INTO h VALUES (2, '2000-01-01'); INSERT INTO t VALUES (2, '2000-01-01')").await;
     wait_for(&twin, "SELECT array_agg(k) FROM ONLY t", "{1}").await;
     assert_eq!(rows(&twin, "SELECT k FROM h").await, "2");
