@@ -73,6 +73,7 @@ const PURE: &[&str] = &[
     "sql/catalog/src/types/values.rs",
     "sql/planner/src/",
     "sql/plpgsql/src/",
+    "sql/spatial/src/",
     "sql/replication/src/lsn.rs",
     "sql/replication/src/options.rs",
     "sql/replication/src/pgoutput.rs",
