@@ -137,10 +137,9 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     rows(&client, "COMMIT").await;
     let built = wait::until("all blocks are built", Duration::from_secs(60), || async {
         let built = block_bytes().await;
-        anyhow::ensure!(built > 5e5, "{built}");
-        // The query waits for no build, but adds any block that is still missing.
-        rows(&client, "SELECT sum(id), sum(n) FROM t").await;
-        Ok(block_bytes().await)
+        // Three of the four blocks take 525 kB.
+        anyhow::ensure!(built > 6e5, "{built}");
+        Ok(built)
     })
     .await;
     assert!(built < 8e5, "{built}");
