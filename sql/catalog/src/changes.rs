@@ -114,6 +114,7 @@ impl CatalogChanges {
                 self.put_objects.iter().any(|candidate| candidate.kind == ObjectKind::Subscription),
             ),
             (Feature::Collations, self.uses_collations()),
+            (Feature::Postgres18, self.uses_later_collations() || self.has_later_replication_options()),
             (Feature::ExtendedObjects, self.has_rule_properties()),
         ];
         uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
@@ -124,6 +125,31 @@ impl CatalogChanges {
         let state = crate::descriptor::annotation::AnnotationKind::RuleState;
         self.put.iter().any(|table| table.family.has_annotation(state))
             || self.put_objects.iter().any(|object| object.kind == ObjectKind::Rule && object.statements.len() > 1)
+    }
+
+    /// Returns true if something has the locale provider `builtin`, or a collation that came with it.
+    fn uses_later_collations(&self) -> bool {
+        use pg::collation::{DatabaseLocale, LocaleProvider, names_later_collation, predefined};
+        let in_object = |object: &Object| match (object.kind, &object.statements[..]) {
+            (ObjectKind::Collation, [create, ..]) => create.contains("(provider = builtin,"),
+            (ObjectKind::Database, [_, locale @ ..]) => {
+                DatabaseLocale::of_stored(locale).provider() == LocaleProvider::Builtin
+            }
+            (_, statements) => statements.iter().any(|text| names_later_collation(text)),
+        };
+        let in_table = |table: &Table| {
+            table.columns.iter().filter_map(|column| table.declared_collation(column)).any(predefined::is_later)
+                || table.expressions().any(names_later_collation)
+        };
+        self.put_objects.iter().any(in_object) || self.put.iter().any(in_table)
+    }
+
+    /// Returns true if a publication sends generated columns, or a subscription has `origin = none`.
+    fn has_later_replication_options(&self) -> bool {
+        self.put_objects.iter().any(|object| {
+            object.publication().is_some_and(|publication| publication.generated_columns)
+                || object.subscription().is_some_and(|subscription| subscription.only_local)
+        })
     }
 
     fn uses_collations(&self) -> bool {

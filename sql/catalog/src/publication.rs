@@ -4,7 +4,7 @@
 use pg::{ObjectKind, Operation};
 
 use crate::{
-    CatalogSnapshot, Object, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor,
     descriptor::annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     object::properties::{Publication, PublishedTable},
@@ -51,6 +51,16 @@ impl TableDescriptor {
         let others = (self.expression_indexes.iter())
             .map(|index| (oids::of(index.id), index.keys.iter().filter_map(|key| self.key_column(key)).collect()));
         primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
+    }
+}
+
+impl Publication {
+    /// Returns whether the publication sends a column of a table whose entry in it is `listed`.
+    pub fn sends(&self, column: &ColumnDescriptor, listed: Option<&PublishedTable>) -> bool {
+        match listed.filter(|listed| !listed.columns.is_empty()) {
+            Some(listed) => listed.columns.contains(&column.id),
+            None => column.generated.is_none() || self.generated_columns,
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use catalog::{
     Address, CatalogSnapshot, Table,
-    dependency::{DropClosure, partition_members},
+    dependency::{DropClosure, index_tree, partition_members},
     descriptor::TEMPORARY,
     error::SqlResult,
     oids,
@@ -15,6 +15,7 @@ use pg::{
     ObjectKind, Rows, Value,
     ddl::{CommandSubject, DdlCommand, ObjectReference},
     dependencies::{PG_ATTRDEF, PG_OPFAMILY, PG_POLICY, PG_TRIGGER},
+    maintenance::ReindexScope,
 };
 use system::{
     access::privileges,
@@ -83,6 +84,7 @@ impl ExecutedCommand {
         let tag = self.command.tag;
         let addresses = match &self.command.subject {
             CommandSubject::Dropped | CommandSubject::Privileges(_) => Vec::new(),
+            CommandSubject::Indexes(scope) => self.reindex_rows(scope),
             CommandSubject::Altered(name) => Vec::from_iter(resolve(&self.before, name).ok().map(|table| (tag, table))),
             CommandSubject::Created(Some(table)) if tag == "CREATE INDEX" => Vec::from_iter(self.new_index_row(table)),
             CommandSubject::Created(name) => self.create_rows(name.as_ref()),
@@ -100,6 +102,35 @@ impl ExecutedCommand {
             .chain(addresses)
             .chain(new().map(|sequence| step("ALTER SEQUENCE", sequence.id)))
             .collect()
+    }
+
+    /// Returns a step for each index that REINDEX has rebuilt. Those of partitioned tables have no entries.
+    fn reindex_rows(&self, scope: &ReindexScope) -> Vec<CommandRow> {
+        let catalog = &*self.after;
+        // For REINDEX INDEX: the id of each table with that of its index.
+        let mut chosen = Vec::new();
+        let tables: Vec<&Table> = match scope {
+            ReindexScope::Index((schema, name)) => {
+                let Some(table) = catalog.table_of_index(schema.as_deref(), name) else { return Vec::new() };
+                chosen.extend(table.index_id(name).into_iter().flat_map(|index| index_tree(catalog, table, index)));
+                catalog.with_partitions(table.id)
+            }
+            ReindexScope::Table((schema, name)) => {
+                catalog.resolve(schema.as_deref(), name).map_or(Vec::new(), |table| catalog.with_partitions(table.id))
+            }
+            ReindexScope::Schema(name) => catalog.tables().filter(|table| table.schema == *name).collect(),
+            ReindexScope::Database(_) => catalog.tables().filter(|table| !catalog.is_other_temporary(table)).collect(),
+            ReindexScope::System(_) => Vec::new(),
+        };
+        let mut rows = Vec::new();
+        for table in tables.into_iter().filter(|table| table.family.partitioned_by.is_none()) {
+            for (oid, name) in oids::indexes(table) {
+                if chosen.is_empty() || table.index_id(name).is_some_and(|index| chosen.contains(&(table.id, index))) {
+                    rows.push((self.command.tag, Address::relation(oid)));
+                }
+            }
+        }
+        rows
     }
 
     fn new_index_row(&self, table: &ObjectReference) -> Option<CommandRow> {

@@ -137,12 +137,12 @@ const SYSTEM_OIDS: u32 = 4;
 ///
 /// - a relation that is built into the rupg library has its `pg_class.oid` as its index;
 /// - FlareDB's own views have the indexes after those;
-/// - the relations that FlareDB redefines to match PostgreSQL 15 have indexes from [`OWN`] on.
+/// - the relations that FlareDB redefines to match PostgreSQL 18 have indexes from [`OWN`] on.
 pub(crate) fn system_relation_oid(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The system relations that FlareDB redefines to match PostgreSQL 15 are numbered from this value on, in the order of
+/// The system relations that FlareDB redefines to match PostgreSQL 18 are numbered from this value on, in the order of
 /// `relations::all`. The function `system_relation_oid` turns such a number into an oid.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 

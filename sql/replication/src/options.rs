@@ -5,8 +5,8 @@ use catalog::{
     oids,
 };
 
-/// The highest protocol version of PostgreSQL 15. Versions 2 and 3 only add messages that a publisher need not send.
-const MAX_PROTOCOL_VERSION: u32 = 3;
+/// The highest protocol version of PostgreSQL 18. Versions 2 to 4 only add messages that a publisher need not send.
+const MAX_PROTOCOL_VERSION: u32 = 4;
 const STREAMING_VERSION: u32 = 2;
 const TWO_PHASE_VERSION: u32 = 3;
 
@@ -27,7 +27,7 @@ fn invalid_option_error(message: impl Into<String>) -> SqlError {
 
 impl OutputOptions {
     /// Parses options given as names and values. `streaming` is accepted, but transactions are sent only once they have
-    /// committed. Fails as PostgreSQL does for an invalid option, and with 0A000 for `two_phase`.
+    /// committed. Fails as PostgreSQL does for an invalid option, and with 0A000 for `two_phase` and `origin` `none`.
     pub fn parse(options: &[(String, Option<String>)]) -> SqlResult<Self> {
         let (mut parsed, mut version, mut streaming, mut two_phase) = (OutputOptions::default(), 0, false, false);
         for (at, (name, value)) in options.iter().enumerate() {
@@ -40,7 +40,15 @@ impl OutputOptions {
                 "publication_names" => parsed.publications = parse_publication_names(value.unwrap_or_default())?,
                 "binary" => parsed.binary = parse_bool(name, value)?,
                 "messages" => parsed.messages = parse_bool(name, value)?,
-                "streaming" => streaming = parse_bool(name, value)?,
+                "streaming" => {
+                    streaming =
+                        value.is_some_and(|mode| mode.eq_ignore_ascii_case("parallel")) || parse_bool(name, value)?;
+                }
+                "origin" => match value.unwrap_or_default().to_ascii_lowercase().as_str() {
+                    "any" => {}
+                    "none" => return Err(SqlError::unsupported("decoding with the option origin = none")),
+                    other => return Err(invalid_option_error(format!("unrecognized origin value: \"{other}\""))),
+                },
                 "two_phase" => two_phase = parse_bool(name, value)?,
                 _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
             }

@@ -259,18 +259,17 @@ fn row_filters(
     texts.into_iter().flatten().map(|text| Expression::check(text, &catalog.saying(table, text))).collect()
 }
 
-/// Returns the names of the columns that are sent. Generated columns never are.
+/// Returns the names of the columns that are sent.
 fn column_list<'a>(
     table: &'a Table,
     publications: &[(&Publication, Option<&PublishedTable>)],
 ) -> SqlResult<Vec<&'a str>> {
-    let names = |listed: Option<&PublishedTable>| {
-        let is_listed = |id: u32| listed.is_none_or(|listed| listed.columns.is_empty() || listed.columns.contains(&id));
-        let columns = table.visible().filter(|(_, column)| column.generated.is_none() && is_listed(column.id));
+    let names = |(publication, listed): &(&Publication, Option<&PublishedTable>)| {
+        let columns = table.visible().filter(|(_, column)| publication.sends(column, *listed));
         Vec::from_iter(columns.map(|(_, column)| column.name.as_str()))
     };
-    let first = names(publications.first().and_then(|(_, listed)| *listed));
-    if publications.iter().any(|(_, listed)| names(*listed) != first) {
+    let first = publications.first().map(names).unwrap_or_default();
+    if publications.iter().any(|other| names(other) != first) {
         let name = format!("{}.{}", table.schema, table.name);
         let message = format!("cannot use different column lists for table \"{name}\" in different publications");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -148,7 +148,7 @@ impl Worker {
         self.applier = Applier::new(copied.map(|state| (state.table, Lsn(state.copied_lsn))).collect());
         let slot = self.parameters.slot_name.clone().unwrap_or_default();
         let sender_pid = interruptible(&self.cancel, publisher.replace_sender(&slot, self.activity.sender_pid)).await?;
-        interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters.publications)).await?;
+        interruptible(&self.cancel, publisher.start_stream(&slot, start, &self.parameters)).await?;
         self.activity.sender_pid = sender_pid;
         self.report(|_| {}).await?;
         self.apply_stream(&mut publisher, Stream::new(start), retry_at).await

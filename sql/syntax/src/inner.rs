@@ -27,6 +27,8 @@ pub struct ExplainStatement {
     pub inner: InnerStatement,
     /// The options of EXPLAIN.
     pub options: Options,
+    /// GENERIC_PLAN: the statement may have parameters without values, and is planned for any values.
+    pub is_generic: bool,
 }
 
 impl ExplainStatement {
@@ -94,7 +96,12 @@ pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResul
         settings: is_on("settings", false)?,
         format: last("format").map_or(Ok(Format::Text), format_option)?,
     };
-    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options })
+    let is_generic = is_on("generic_plan", false)?;
+    if is_generic && analyze {
+        let message = "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together";
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options, is_generic })
 }
 
 fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
@@ -110,16 +117,28 @@ fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
     }
 }
 
-/// Validates one option of EXPLAIN. BUFFERS and WAL are accepted, but add nothing to the output.
+/// Returns whether the option SERIALIZE asks for any format.
+fn serialize_option(option: &RawCopyOption) -> SqlResult<bool> {
+    match copy::string_option(option).as_deref() {
+        Ok("off" | "none") => Ok(false),
+        Ok("text" | "binary") | Err(_) => Ok(true),
+        Ok(other) => {
+            let message = format!("unrecognized value for EXPLAIN option \"serialize\": \"{other}\"");
+            Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
+        }
+    }
+}
+
+/// Validates one option of EXPLAIN. BUFFERS, MEMORY, SERIALIZE and WAL are accepted, but add nothing to the output.
 fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
+    let is_on = || if option.name == "serialize" { serialize_option(option) } else { copy::boolean_option(option) };
     match option.name.as_str() {
-        "wal" | "timing" if copy::boolean_option(option)? && !analyze => {
+        "wal" | "timing" | "serialize" if is_on()? && !analyze => {
             let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());
             Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message))
         }
-        "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" => {
-            copy::boolean_option(option).map(drop)
-        }
+        "analyze" | "wal" | "timing" | "verbose" | "costs" | "settings" | "buffers" | "summary" | "generic_plan"
+        | "memory" | "serialize" => is_on().map(drop),
         "format" => format_option(option).map(drop),
         other => Err(SqlError::syntax(format!("unrecognized EXPLAIN option \"{other}\""))),
     }

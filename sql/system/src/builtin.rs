@@ -40,6 +40,7 @@ const KNOWN: [&str; 17] = [
 
 /// The tables that are always empty.
 const EMPTY: &[&str] = &[
+    "pg_aios",
     "pg_foreign_data_wrapper",
     "pg_foreign_server",
     "pg_foreign_table",
@@ -48,6 +49,7 @@ const EMPTY: &[&str] = &[
     "pg_prepared_xacts",
     "pg_seclabel",
     "pg_shseclabel",
+    "pg_stat_io",
     "pg_stat_progress_analyze",
     "pg_stat_progress_basebackup",
     "pg_stat_progress_cluster",

@@ -22,7 +22,8 @@ use crate::{
 };
 
 /// System relations that PUBLIC may not read.
-const PRIVATE_RELATIONS: [&str; 14] = [
+const PRIVATE_RELATIONS: [&str; 16] = [
+    "pg_aios",
     "pg_authid",
     "pg_backend_memory_contexts",
     "pg_config",
@@ -33,13 +34,15 @@ const PRIVATE_RELATIONS: [&str; 14] = [
     "pg_replication_origin_status",
     "pg_shadow",
     "pg_shmem_allocations",
+    "pg_shmem_allocations_numa",
     "pg_statistic",
     "pg_statistic_ext_data",
     "pg_subscription",
     "pg_user_mapping",
 ];
 /// The private system relations that `pg_read_all_stats` may read.
-const MEMORY_VIEWS: [&str; 2] = ["pg_backend_memory_contexts", "pg_shmem_allocations"];
+const MEMORY_VIEWS: [&str; 4] =
+    ["pg_aios", "pg_backend_memory_contexts", "pg_shmem_allocations", "pg_shmem_allocations_numa"];
 /// The system columns of a table. Their `attnum` counts down from -1.
 pub const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
 /// The oids and names of the rows of `pg_language`.

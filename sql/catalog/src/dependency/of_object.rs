@@ -144,10 +144,8 @@ fn add_analyzed_dependencies(
         ObjectKind::Query => object.rule_of.map(oids::of),
         _ => None,
     };
-    // A view's rule is part of the view. In PostgreSQL 15 it also refers to the view, as OLD and NEW.
-    for kind in [Internal, Normal] {
-        rows.add(rule, kind, view.map(Address::relation));
-    }
+    // A view's rule is part of the view.
+    rows.add(rule, Internal, view.map(Address::relation));
     if let Some(extension) = object.extension {
         let extension = Address::new(PG_EXTENSION, oids::view(extension));
         names.addresses(object.id).into_iter().for_each(|address| rows.add(address, Extension, [extension]));

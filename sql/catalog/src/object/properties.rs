@@ -64,6 +64,9 @@ pub struct Publication {
     /// The text of COMMENT ON; empty if there is none.
     #[prost(string, tag = "7")]
     pub comment: String,
+    /// Whether the stored generated columns of a table without a column list are published.
+    #[prost(bool, tag = "8")]
+    pub generated_columns: bool,
 }
 
 /// A row of `pg_publication_rel`.
@@ -114,6 +117,15 @@ pub struct Subscription {
     /// The text of COMMENT ON; empty if there is none.
     #[prost(string, tag = "10")]
     pub comment: String,
+    /// Whether the option `streaming` is `parallel`, which is only shown.
+    #[prost(bool, tag = "11")]
+    pub parallel: bool,
+    /// The opposite of the option `password_required`, which does not apply to superusers.
+    #[prost(bool, tag = "12")]
+    pub password_optional: bool,
+    /// True for `origin = none`: the publisher is to leave out what it has itself received by replication.
+    #[prost(bool, tag = "13")]
+    pub only_local: bool,
 }
 
 impl std::fmt::Debug for Subscription {

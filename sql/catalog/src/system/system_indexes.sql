@@ -1,4 +1,4 @@
--- Writes the lines of system_indexes.txt: psql -At -f system_indexes.sql, on PostgreSQL 15.
+-- Writes the lines of system_indexes.txt: psql -At -f system_indexes.sql, on PostgreSQL 18.
 SELECT concat_ws(',', i.indexrelid, i.indexrelid::regclass, i.indrelid,
                  CASE WHEN i.indisprimary THEN 'p' WHEN i.indisunique THEN 'u' ELSE 'i' END, coalesce(c.oid, 0),
                  i.indkey,

@@ -182,12 +182,11 @@ fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLoc
     if is_empty || locale.collation()? == inherited.collation()? {
         return Ok(());
     }
-    let provider = |locale: &DatabaseLocale| if locale.icu.is_some() { "icu" } else { "libc" };
-    let (setting_name, new, old) = match (&locale.icu, &inherited.icu) {
-        (Some(new), Some(old)) => ("ICU locale", new.as_str(), old.as_str()),
+    let (setting_name, new, old) = match (&locale.of_provider, &inherited.of_provider) {
+        (Some(new), Some(old)) if new.provider == old.provider => ("ICU locale", &*new.locale, &*old.locale),
         (None, None) if locale.collate == inherited.collate => ("LC_CTYPE", &*locale.ctype, &*inherited.ctype),
         (None, None) => ("collation", &*locale.collate, &*inherited.collate),
-        _ => ("locale provider", provider(locale), provider(&inherited)),
+        _ => ("locale provider", locale.provider().name(), inherited.provider().name()),
     };
     let message =
         format!("new {setting_name} ({new}) is incompatible with the {setting_name} of the template database ({old})");

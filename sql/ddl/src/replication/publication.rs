@@ -116,6 +116,7 @@ fn set_parameters(publication: &mut Publication, parameters: PublicationParamete
         [publication.insert, publication.update, publication.delete, publication.truncate] = operations;
     }
     publication.via_root = parameters.via_root.unwrap_or(publication.via_root);
+    publication.generated_columns = parameters.generated_columns.unwrap_or(publication.generated_columns);
 }
 
 /// Fails with 22023 if the new parameters would ignore the row filter or column list of a partitioned table.

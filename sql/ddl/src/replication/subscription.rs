@@ -28,6 +28,8 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             slot_name: Some(name.clone()),
             enabled: options.enabled.unwrap_or(true),
             synchronous_commit: "off".to_owned(),
+            streaming: true,
+            parallel: true,
             ..Subscription::default()
         };
         edit_publications(&mut properties.publications, PublicationEdit::Set, publications, &name)?;
@@ -88,6 +90,9 @@ fn check_state(subscription: &Subscription, statement: &SubscriptionStatement) -
 fn set_options(subscription: &mut Subscription, options: &SubscriptionOptions) {
     subscription.binary = options.binary.unwrap_or(subscription.binary);
     subscription.streaming = options.streaming.unwrap_or(subscription.streaming);
+    subscription.parallel = options.parallel.unwrap_or(subscription.parallel);
+    subscription.password_optional = options.password_required.map_or(subscription.password_optional, |is_on| !is_on);
+    subscription.only_local = options.only_local.unwrap_or(subscription.only_local);
     subscription.disable_on_error = options.disable_on_error.unwrap_or(subscription.disable_on_error);
     if let Some(slot_name) = &options.slot_name {
         subscription.slot_name.clone_from(slot_name);

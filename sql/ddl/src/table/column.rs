@@ -2,7 +2,6 @@
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
-    annotation::AnnotationKind,
     descriptor::ROW_ID_COLUMN,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, TypeRow},
@@ -72,9 +71,7 @@ pub fn annotate(
     at: usize,
     definition: &ColumnDefinition,
 ) -> SqlResult<()> {
-    let usual = catalog::toast::default_storage(table.columns[at].column_type.pg_type);
-    let storage = definition.storage.clone().filter(|mode| !mode.starts_with(usual));
-    table.annotate(AnnotationKind::Storage, table.columns[at].id, storage);
+    super::hint::set_storage(table, at, definition.storage.clone())?;
     super::hint::set_compression(table, at, definition.compression.clone())?;
     collation::set(catalog, table, at, definition.collation.as_ref())
 }

@@ -59,6 +59,20 @@ fn update_parameter_list(
     Ok(())
 }
 
+/// Sets the `attstorage` of the column at position `at`; `None` is the mode of its type. Fails with 0A000 for another
+/// mode if that is PLAIN.
+pub fn set_storage(table: &mut TableDescriptor, at: usize, mode: Option<String>) -> SqlResult<()> {
+    let pg_type = table.columns[at].column_type.pg_type;
+    let usual = catalog::toast::default_storage(pg_type);
+    let mode = mode.filter(|mode| !mode.starts_with(usual));
+    if mode.is_some() && usual == 'p' {
+        let message = format!("column data type {} can only have storage PLAIN", pg_type.sql_name());
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    table.annotate(AnnotationKind::Storage, table.columns[at].id, mode);
+    Ok(())
+}
+
 /// Sets the `attcompression` of the column at position `at`. Fails with 0A000 for a type whose values PostgreSQL does
 /// not compress.
 pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<String>) -> SqlResult<()> {
@@ -294,12 +308,9 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Statistics(name, target) => {
             (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
         }
-        Hint::Storage(name, storage) => {
-            let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
-            let storage_mode = letters.into_iter().find(|(candidate, _)| candidate == storage);
-            let (_, letter) =
-                storage_mode.ok_or_else(|| invalid_parameter_error(format!("invalid storage type \"{storage}\"")))?;
-            (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
+        Hint::Storage(name, mode) => {
+            let at = table.place_of(name)?;
+            return set_storage(table, at, mode.clone());
         }
         Hint::Cluster(name) => {
             name.iter().try_for_each(|name| check_clusterable(table, name))?;

@@ -1,4 +1,4 @@
-//! The names and the valid values of PostgreSQL 15's storage parameters (manual, CREATE TABLE and CREATE INDEX), and
+//! The names and the valid values of PostgreSQL 18's storage parameters (manual, CREATE TABLE and CREATE INDEX), and
 //! of those of row-level TTL. Pure logic, without I/O.
 
 use catalog::{
@@ -48,6 +48,7 @@ pub const TABLE: Definitions = &[
     ("autovacuum_vacuum_cost_limit", Integer(1, 10_000)),
     ("autovacuum_vacuum_insert_scale_factor", Real(0.0, 100.0)),
     ("autovacuum_vacuum_insert_threshold", Integer(-1, i32::MAX)),
+    ("autovacuum_vacuum_max_threshold", Integer(-1, i32::MAX)),
     ("autovacuum_vacuum_scale_factor", Real(0.0, 100.0)),
     ("autovacuum_vacuum_threshold", Integer(0, i32::MAX)),
     ("log_autovacuum_min_duration", Integer(-1, i32::MAX)),
@@ -55,6 +56,7 @@ pub const TABLE: Definitions = &[
     ("toast_tuple_target", Integer(128, 8160)),
     ("user_catalog_table", Boolean),
     ("vacuum_index_cleanup", BooleanOrAuto),
+    ("vacuum_max_eager_freeze_failure_rate", Real(0.0, 1.0)),
     ("vacuum_truncate", Boolean),
     (ttl::EXPIRATION_EXPRESSION, Text),
     (ttl::JOB_INTERVAL, Duration),

@@ -13,11 +13,11 @@ use crate::{
 };
 
 /// The PostgreSQL version that FlareDB emulates, as reported by `server_version`.
-pub const SERVER_VERSION: &str = "15.0";
+pub const SERVER_VERSION: &str = "18.0";
 /// The emulated version as a number, as reported by `server_version_num`.
-pub const SERVER_VERSION_NUM: &str = "150000";
+pub const SERVER_VERSION_NUM: &str = "180000";
 /// The result of `version()`. Drivers parse the number after `PostgreSQL`.
-pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
+pub const VERSION: &str = concat!("PostgreSQL 18.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
 
 /// The clock of a session. Times are microseconds since 2000-01-01 UTC.
 pub trait SessionClock: std::fmt::Debug + Send + Sync {

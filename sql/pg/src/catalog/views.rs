@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   FROM pg_tables                       a view in pg_catalog
-//!        └─ FROM pg_class c LEFT JOIN …  tables of version 15, as defined in `relations`
+//!        └─ FROM pg_class c LEFT JOIN …  tables of version 18, as defined in `relations`
 //! ```
 //!
 //! The queries come from the scripts in `rupg-pgcatalog`, which are those of PostgreSQL 19. Each view is cut down to
-//! the columns of version 15, and `views.sql` overrides the views whose meaning differs. Views over server functions,
+//! the columns of version 18, and `views.sql` overrides the views whose meaning differs. Views over server functions,
 //! such as `pg_stat_slru`, are treated as tables whose rows the caller supplies.
 
 use std::sync::{LazyLock, OnceLock};
@@ -39,10 +39,6 @@ const CALLS: [(&str, &str); 3] = [
         "(SELECT array_position(i.indkey::int2[], ss.confkey[(ss.x).n]) + 1 FROM pg_index i WHERE i.indexrelid = ss.conindid)",
     ),
 ];
-
-/// The view name and column name of a system view column that PostgreSQL 15 has but later versions removed. Its value
-/// is always NULL.
-const GONE: (&str, &str) = ("element_types", "domain_default");
 
 /// The view definitions, each built when a statement first references it.
 static VIEWS: LazyLock<Vec<OnceLock<Option<SystemView>>>> =
@@ -79,7 +75,7 @@ fn load_view(relation: &SystemRelation) -> Option<SystemView> {
                 .filter(|_| is_standard)
                 .or_else(|| position_in(relations::PG_CATALOG));
             // The view's query is from a later PostgreSQL version. It cannot be used as is if it reads a relation that
-            // version 15 lacks.
+            // version 18 lacks.
             is_apart |= library_query.is_none();
             names.extend(library_query);
         }
@@ -99,17 +95,10 @@ fn load_view(relation: &SystemRelation) -> Option<SystemView> {
     {
         return Some(SystemView { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
-    // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 15.
-    let column = |column: &str| match (name, column) == GONE {
-        true => Some(format!("NULL::varchar AS {column}")),
-        false
-            if output_columns
-                .as_ref()
-                .is_some_and(|output_columns| !output_columns.iter().any(|candidate| candidate == column)) =>
-        {
-            None
-        }
-        false => Some(format!("\"{column}\"")),
+    // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 18.
+    let column = |column: &str| {
+        let exists = output_columns.as_ref().is_none_or(|all| all.iter().any(|candidate| candidate == column));
+        exists.then(|| format!("\"{column}\""))
     };
     let columns = column_names.map(column).collect::<Option<Vec<String>>>()?.join(", ");
     Some(SystemView { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
@@ -142,7 +131,7 @@ mod tests {
     use crate::{AnalyzerCatalog, SessionSnapshot, Statement};
 
     /// The expected number of system views that FlareDB treats as tables, instead of running their queries.
-    const APART: usize = 32;
+    const APART: usize = 36;
 
     #[test]
     fn every_view_gives_its_columns() {

@@ -6,8 +6,12 @@ use super::{Collator, LocaleProvider};
 use crate::parse::parsed::not_yet;
 
 impl Collator {
-    /// Returns true for a collator of ICU, as opposed to one of a locale of the C library.
-    pub(crate) fn is_icu(self) -> bool {
+    /// Returns true if letters have the full cases and classes of Unicode, as opposed to those of the C library.
+    pub(crate) fn follows_unicode(self) -> bool {
+        self.definition().is_some_and(|definition| definition.provider != LocaleProvider::Libc)
+    }
+
+    fn is_icu(self) -> bool {
         self.definition().is_some_and(|definition| definition.provider == LocaleProvider::Icu)
     }
 
@@ -22,7 +26,7 @@ impl Collator {
 
     /// Returns true if the cases of letters are not those of the locale `C.UTF-8`.
     pub(crate) fn has_special_casing(self) -> bool {
-        self.is_icu() || self.is_turkic()
+        self.follows_unicode() || self.is_turkic()
     }
 
     /// Fails with 0A000 for the letters that ICU maps by special rules of a language.
@@ -40,15 +44,15 @@ impl Collator {
         self.check_case_mapping(text, false)?;
         let text: &str = if self.is_turkic() { &text.replace('İ', "i").replace('I', "ı") } else { text };
         let one = |letter: char| letter.to_lowercase().next().unwrap_or(letter);
-        Ok(if self.is_icu() { text.to_lowercase() } else { text.chars().map(one).collect() })
+        Ok(if self.follows_unicode() { text.to_lowercase() } else { text.chars().map(one).collect() })
     }
 
-    /// Returns the text in upper case. Only under ICU does `ß` become `SS`.
+    /// Returns the text in upper case. Only under the rules of Unicode does `ß` become `SS`.
     pub(crate) fn upper(self, text: &str) -> Result<String> {
         self.check_case_mapping(text, true)?;
         let text: &str = if self.is_turkic() { &text.replace('i', "İ") } else { text };
         let one = |letter: char| Some(letter.to_uppercase()).filter(|all| all.len() == 1)?.next();
-        Ok(if self.is_icu() {
+        Ok(if self.follows_unicode() {
             text.to_uppercase()
         } else {
             text.chars().map(|character| one(character).unwrap_or(character)).collect()

@@ -150,7 +150,9 @@ impl Collator {
     /// Returns bytes that compare as the text does in the locale. None of them is zero.
     pub(crate) fn sort_key(self, text: &str) -> Vec<u8> {
         let mut key = Vec::with_capacity(3 * text.len() + 16);
-        if let CollatorRules::Locale(definition, collator) = &self.0.rules {
+        if let CollatorRules::Locale(definition, collator) = &self.0.rules
+            && definition.provider != LocaleProvider::Builtin
+        {
             let Ok(()) = collator.write_sort_key_to(text, &mut key);
             if definition.provider == LocaleProvider::Libc {
                 push_punctuation_level(text, &mut key);
@@ -173,6 +175,7 @@ impl Collator {
     /// Compares two texts as their [keys](Collator::key) compare, but computes these only if the locale finds a tie.
     pub(crate) fn compare(self, left: &str, right: &str) -> Ordering {
         let order = match &self.0.rules {
+            CollatorRules::Locale(definition, _) if definition.provider == LocaleProvider::Builtin => Ordering::Equal,
             _ if left == right => return Ordering::Equal,
             CollatorRules::Locale(_, collator) => collator.compare(left, right),
             CollatorRules::Fields(_) => Ordering::Equal,

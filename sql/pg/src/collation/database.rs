@@ -12,36 +12,45 @@ pub struct DatabaseLocale {
     pub collate: String,
     /// LC_CTYPE: the C library's name for the cases and classes of letters.
     pub ctype: String,
-    /// ICU_LOCALE, which takes the place of both if the provider is ICU.
-    pub icu: Option<String>,
+    /// ICU_LOCALE or BUILTIN_LOCALE, which takes the place of both unless the provider is the C library.
+    pub of_provider: Option<CollationDefinition>,
 }
 
 impl Default for DatabaseLocale {
     /// The locale of a database that names none: texts are in byte order, and all letters have cases.
     fn default() -> Self {
-        DatabaseLocale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), icu: None }
+        DatabaseLocale { collate: "C".to_owned(), ctype: "C.UTF-8".to_owned(), of_provider: None }
     }
 }
 
 impl DatabaseLocale {
     /// Returns the stored form, which is empty for the default.
     pub fn stored(&self) -> Vec<String> {
-        let all = [&self.collate, &self.ctype].into_iter().chain(&self.icu);
-        all.filter(|_| *self != Self::default()).cloned().collect()
+        let locale = self.of_provider.as_ref().map(|definition| definition.locale.as_str());
+        let provider = (self.provider() == LocaleProvider::Builtin).then_some(LocaleProvider::Builtin.name());
+        let all = [self.collate.as_str(), self.ctype.as_str()].into_iter().chain(locale).chain(provider);
+        all.filter(|_| *self != Self::default()).map(str::to_owned).collect()
+    }
+
+    /// Returns the provider of the collation "default".
+    pub fn provider(&self) -> LocaleProvider {
+        self.of_provider.as_ref().map_or(LocaleProvider::Libc, |definition| definition.provider)
     }
 
     /// Reads the stored form.
     pub fn of_stored(stored: &[String]) -> Self {
-        let [collate, ctype, icu @ ..] = stored else { return Self::default() };
-        DatabaseLocale { collate: collate.clone(), ctype: ctype.clone(), icu: icu.first().cloned() }
+        let [collate, ctype, rest @ ..] = stored else { return Self::default() };
+        let provider = rest.get(1).and_then(|name| LocaleProvider::named(name)).unwrap_or(LocaleProvider::Icu);
+        let of_provider = rest.first().map(|locale| CollationDefinition::new(provider, locale));
+        DatabaseLocale { collate: collate.clone(), ctype: ctype.clone(), of_provider }
     }
 
     /// Returns the collation "default". The locale must have passed [`DatabaseLocale::check`].
     pub fn collation(&self) -> Result<Collation> {
         let classes = CollationDefinition::new(LocaleProvider::Libc, &self.ctype);
         let ctype = LetterRules::of_locale(&classes);
-        if let Some(locale) = &self.icu {
-            let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Icu, locale))?;
+        if let Some(definition) = &self.of_provider {
+            let order = Collation::new(DEFAULT, definition)?;
             return Ok(Collation { ctype, ..order });
         }
         let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
@@ -57,7 +66,7 @@ impl DatabaseLocale {
                 Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
             Ok::<_, Error>(collation.collator.is_some_and(|collator| collator.is_turkic()))
         };
-        if is_turkic(&self.collate)? != is_turkic(&self.ctype)? && self.icu.is_none() {
+        if is_turkic(&self.collate)? != is_turkic(&self.ctype)? && self.of_provider.is_none() {
             return Err(not_yet("a Turkic locale for only one of LC_COLLATE and LC_CTYPE"));
         }
         self.collation().map(drop)

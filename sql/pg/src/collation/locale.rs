@@ -43,6 +43,8 @@ pub enum LocaleProvider {
     Libc,
     /// Language tags of ICU, such as `de-u-co-phonebk`.
     Icu,
+    /// The locales `C`, `C.UTF-8` and `PG_UNICODE_FAST`. All have the order of bytes, and differ in the cases of letters.
+    Builtin,
 }
 
 /// What CREATE COLLATION or CREATE DATABASE says about a collation. It is displayed in its stored form, such as
@@ -60,12 +62,21 @@ pub struct CollationDefinition {
 impl LocaleProvider {
     /// The name that CREATE COLLATION uses.
     pub fn name(self) -> &'static str {
-        if self == LocaleProvider::Icu { "icu" } else { "libc" }
+        match self {
+            LocaleProvider::Libc => "libc",
+            LocaleProvider::Icu => "icu",
+            LocaleProvider::Builtin => "builtin",
+        }
+    }
+
+    /// The letter of `pg_collation.collprovider`.
+    pub fn letter(self) -> &'static str {
+        if self == LocaleProvider::Libc { "c" } else { &self.name()[..1] }
     }
 
     /// Looks up a provider by name, in any case.
     pub fn named(name: &str) -> Option<LocaleProvider> {
-        [LocaleProvider::Libc, LocaleProvider::Icu]
+        [LocaleProvider::Libc, LocaleProvider::Icu, LocaleProvider::Builtin]
             .into_iter()
             .find(|candidate| candidate.name().eq_ignore_ascii_case(name))
     }
@@ -81,6 +92,7 @@ impl fmt::Display for CollationDefinition {
 impl CollationDefinition {
     /// Creates the definition of a deterministic collation.
     pub fn new(provider: LocaleProvider, locale: &str) -> Self {
+        let locale = if (provider, locale) == (LocaleProvider::Builtin, "C.UTF8") { "C.UTF-8" } else { locale };
         CollationDefinition { provider, locale: locale.to_owned(), is_deterministic: true }
     }
 
@@ -94,18 +106,24 @@ impl CollationDefinition {
         })
     }
 
-    fn is_libc(&self, names: &[&str]) -> bool {
-        self.provider == LocaleProvider::Libc && names.iter().any(|name| name.eq_ignore_ascii_case(&self.locale))
+    /// Returns whether the locale is one of these names of the C library, or the built-in provider's of that name.
+    fn is_named(&self, names: &[&str]) -> bool {
+        let is_listed = names.iter().any(|name| name.eq_ignore_ascii_case(&self.locale));
+        match self.provider {
+            LocaleProvider::Libc => is_listed,
+            LocaleProvider::Icu => false,
+            LocaleProvider::Builtin => is_listed && matches!(self.locale.as_str(), "C" | "C.UTF-8"),
+        }
     }
 
-    /// Returns true if texts are ordered by their bytes.
+    /// Returns true if texts need no collator: they are ordered by their bytes, and letters have simple cases.
     pub fn is_bytewise(&self) -> bool {
-        self.is_libc(&["C", "POSIX", "C.utf8", "C.UTF-8", ""])
+        self.is_named(&["C", "POSIX", "C.utf8", "C.UTF-8", ""])
     }
 
     /// Returns true if only ASCII letters have a case.
     pub(crate) fn has_ascii_ctype(&self) -> bool {
-        self.is_libc(&["C", "POSIX"])
+        self.is_named(&["C", "POSIX"])
     }
 
     /// The first part of the locale's name, such as `de`.
@@ -119,6 +137,9 @@ impl CollationDefinition {
         let mut options = CollatorOptions::default();
         let (mut tag, keywords) = match self.provider {
             LocaleProvider::Icu => split_icu_locale(&self.locale),
+            // This locale has a collator only for its cases of letters.
+            LocaleProvider::Builtin if self.locale == "PG_UNICODE_FAST" => ("und".to_owned(), Vec::new()),
+            LocaleProvider::Builtin => return Err(self.invalid_locale_error()),
             LocaleProvider::Libc => {
                 // The GNU C library passes over blanks, punctuation and symbols, except those of currencies.
                 options.alternate_handling = Some(AlternateHandling::Shifted);
@@ -168,6 +189,10 @@ impl CollationDefinition {
         let message = match self.provider {
             LocaleProvider::Icu => format!("could not open collator for locale \"{locale}\": U_ILLEGAL_ARGUMENT_ERROR"),
             LocaleProvider::Libc => format!("could not create locale \"{locale}\": No such file or directory"),
+            LocaleProvider::Builtin => {
+                let message = format!("invalid locale name \"{locale}\" for builtin provider");
+                return Error::new(SqlState::WRONG_OBJECT_TYPE, message);
+            }
         };
         Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
     }

@@ -35,7 +35,7 @@ pub use predefined::{PredefinedCollation, predefined};
 pub(crate) use values::{TextComparison, is_row, key_type, scalar_type};
 
 use crate::oids::OWN_FUNCTIONS;
-pub use crate::parse::collate::names_locale;
+pub use crate::parse::collate::{names_later_collation, names_locale};
 
 /// `pg_collation.oid` of "default", the collation of the database.
 pub const DEFAULT: u32 = 100;

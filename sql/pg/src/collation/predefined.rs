@@ -16,6 +16,23 @@ const TAGS: &str = "\
     fr-BE fr-CA fr-CH fr-FR he-IL hu-HU it-IT ja-JP ko-KR nb-NO nl-BE nl-NL pl-PL pt-BR pt-PT ro-RO ru-RU sv-SE tr-TR \
     uk-UA vi-VN zh-CN zh-TW zh-Hans zh-Hant";
 
+/// The oid, name, provider and locale of the collations that came with cluster version 4.
+const LATER: [(u32, &str, LocaleProvider, &str); 3] = [
+    (811, "pg_c_utf8", LocaleProvider::Builtin, "C.UTF-8"),
+    (963, "unicode", LocaleProvider::Icu, "und"),
+    (6411, "pg_unicode_fast", LocaleProvider::Builtin, "PG_UNICODE_FAST"),
+];
+
+/// Returns true for the oid of a predefined collation that builds before cluster version 4 lack.
+pub fn is_later(oid: u32) -> bool {
+    LATER.iter().any(|later| later.0 == oid)
+}
+
+/// Returns true if the dotted name is that of a collation for which [`is_later`] holds.
+pub(crate) fn is_later_name(name: &[String]) -> bool {
+    LATER.iter().any(|later| name == [later.1] || name == ["pg_catalog", later.1])
+}
+
 /// A predefined collation other than "default".
 #[derive(Debug)]
 pub struct PredefinedCollation {
@@ -27,11 +44,13 @@ pub struct PredefinedCollation {
     pub definition: CollationDefinition,
 }
 
-/// Returns all predefined collations except "default", in the order of their oids.
+/// Returns all predefined collations except "default".
 pub fn predefined() -> &'static [PredefinedCollation] {
     static ALL: LazyLock<Vec<PredefinedCollation>> = LazyLock::new(|| {
         let libc = |name: &str, locale: &str| (name.to_owned(), CollationDefinition::new(LocaleProvider::Libc, locale));
-        let mut all = vec![libc("C", "C"), libc("POSIX", "POSIX"), libc("ucs_basic", "C"), libc("C.utf8", "C.utf8")];
+        let builtin =
+            |name: &str, locale: &str| (name.to_owned(), CollationDefinition::new(LocaleProvider::Builtin, locale));
+        let mut all = vec![libc("C", "C"), libc("POSIX", "POSIX"), builtin("ucs_basic", "C"), libc("C.utf8", "C.utf8")];
         for tag in TAGS.split(' ') {
             all.push((format!("{tag}-x-icu"), CollationDefinition::new(LocaleProvider::Icu, tag)));
             if let Some((language, region)) = tag.split_once('-').filter(|(_, region)| region.len() == 2) {
@@ -40,7 +59,12 @@ pub fn predefined() -> &'static [PredefinedCollation] {
             }
         }
         let oids = [C, POSIX].into_iter().chain(FIRST_OID..);
-        oids.zip(all).map(|(oid, (name, definition))| PredefinedCollation { oid, name, definition }).collect()
+        let later = LATER
+            .map(|(oid, name, provider, locale)| (oid, (name.to_owned(), CollationDefinition::new(provider, locale))));
+        oids.zip(all)
+            .chain(later)
+            .map(|(oid, (name, definition))| PredefinedCollation { oid, name, definition })
+            .collect()
     });
     &ALL
 }

@@ -129,8 +129,8 @@ pub enum Hint {
     Statistics(String, i32),
     /// SET STATISTICS of the index column with this number, counted from 1, and the target.
     IndexStatistics(i16, i32),
-    /// SET STORAGE of a column.
-    Storage(String, String),
+    /// SET STORAGE of a column, with the mode's `attstorage` unless it is the default.
+    Storage(String, Option<String>),
     /// CLUSTER ON an index, or SET WITHOUT CLUSTER.
     Cluster(Option<String>),
     /// REPLICA IDENTITY, with its code in `pg_class.relreplident` and the index name of USING INDEX.
@@ -409,11 +409,13 @@ fn read_storage_hint(command: &AlterTableCmd) -> Result<Hint> {
         (T::AT_ResetOptions, Some(Node::List(list))) => {
             Hint::ColumnParameters(require_node(name)?, storage::read_reset_parameters(list)?)
         }
-        (T::AT_SetStatistics, Some(Node::Integer(target))) if name.is_none() => {
-            Hint::IndexStatistics(command.num, *target)
+        (T::AT_SetStatistics, target) => {
+            let target = if let Some(Node::Integer(target)) = target { *target } else { -1 };
+            name.map_or(Hint::IndexStatistics(command.num, target), |name| Hint::Statistics(name, target))
         }
-        (T::AT_SetStatistics, Some(Node::Integer(target))) => Hint::Statistics(name.unwrap_or_default(), *target),
-        (T::AT_SetStorage, Some(Node::String(storage))) => Hint::Storage(require_node(name)?, storage.to_string()),
+        (T::AT_SetStorage, Some(Node::String(mode))) => {
+            Hint::Storage(require_node(name)?, storage::storage_code(Some(mode))?)
+        }
         (T::AT_ClusterOn | T::AT_DropCluster, _) => Hint::Cluster(name),
         (T::AT_ReplicaIdentity, Some(Node::ReplicaIdentityStmt(identity))) => {
             Hint::ReplicaIdentity(identity.identity_type.into(), to_owned_name(&identity.name))
@@ -432,7 +434,6 @@ fn read_storage_hint(command: &AlterTableCmd) -> Result<Hint> {
 fn unsupported_error(subcommand: T) -> Error {
     let words = match subcommand {
         T::AT_SetExpression => "SET EXPRESSION",
-        T::AT_SetStatistics => "SET STATISTICS DEFAULT",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",
         _ => return not_yet("this subcommand of ALTER TABLE"),
     };

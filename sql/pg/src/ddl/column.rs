@@ -25,7 +25,7 @@ pub struct ColumnDefinition {
     pub type_name: Option<TypeName>,
     /// The collation after COLLATE.
     pub collation: Option<RelationName>,
-    /// The storage mode (`attstorage`), for a column that is copied from another table.
+    /// The storage mode (`attstorage`), unless it is the default.
     pub storage: Option<String>,
     /// The method after COMPRESSION (`attcompression`), unless it is the default.
     pub compression: Option<String>,
@@ -129,8 +129,8 @@ impl ColumnDefinition {
     /// Reads the name, type and collation of a column definition, but not its constraints.
     fn read_head(node: &ColumnDef, source: &StatementTokens<'_>) -> Result<Self> {
         let name = require_node(to_owned_name(&node.colname))?;
-        if node.storage_name.is_some() || !node.fdwoptions.is_empty() {
-            return Err(not_yet("STORAGE or OPTIONS in a column definition"));
+        if !node.fdwoptions.is_empty() {
+            return Err(not_yet("OPTIONS in a column definition"));
         }
         if node.typeName.as_ref().is_some_and(|type_name| type_name.setof) {
             let message = format!("column \"{name}\" cannot be declared SETOF");
@@ -140,6 +140,7 @@ impl ColumnDefinition {
             name,
             type_name: node.typeName.as_deref().map(|type_name| source.type_name(type_name)).transpose()?,
             collation: node.collClause.as_ref().map(|clause| source.name(&clause.collname)).transpose()?,
+            storage: storage::storage_code(node.storage_name.as_deref())?,
             compression: storage::compression_code(node.compression.as_deref())?,
             ..ColumnDefinition::default()
         };

@@ -10,7 +10,10 @@ use super::{
     reference::{ObjectReference, type_text},
     tag,
 };
-use crate::parse::parsed::ParsedStatement;
+use crate::parse::{
+    maintenance::{Reindex, ReindexScope},
+    parsed::ParsedStatement,
+};
 
 /// A statement that fires event triggers.
 #[derive(Clone, Debug)]
@@ -21,7 +24,7 @@ pub struct DdlCommand {
     pub subject: CommandSubject,
     /// The policies, columns, constraints and defaults that the statement drops by name.
     pub dropped_parts: Vec<ObjectReference>,
-    /// True if the statement says CONCURRENTLY, and so runs in transactions of its own.
+    /// True if the statement is REINDEX or says CONCURRENTLY, and so runs in transactions of its own.
     pub is_concurrent: bool,
 }
 
@@ -37,6 +40,8 @@ pub enum CommandSubject {
     Altered(ObjectReference),
     /// The command changes privileges on objects of the kind with this keyword, such as `TABLE`.
     Privileges(&'static str),
+    /// The command rebuilds these indexes.
+    Indexes(ReindexScope),
 }
 
 impl DdlCommand {
@@ -52,6 +57,7 @@ impl DdlCommand {
             Node::AlterDefaultPrivilegesStmt(alter) => {
                 CommandSubject::Privileges(granted_kind(alter.action.as_deref()?)?.1)
             }
+            Node::ReindexStmt(_) => CommandSubject::Indexes(Reindex::of(parsed).ok()?.scope),
             _ if tag.starts_with("DROP") => CommandSubject::Dropped,
             _ => altered_object(node)
                 .map_or_else(|| CommandSubject::Created(replaced_object(node)), CommandSubject::Altered),
@@ -60,6 +66,7 @@ impl DdlCommand {
         let is_concurrent = match node {
             Node::IndexStmt(create) => create.concurrent,
             Node::DropStmt(drop) => drop.concurrent,
+            Node::ReindexStmt(_) => true,
             Node::AlterTableStmt(alter) => alter.cmds.iter().flatten().any(detaches_concurrently),
             _ => false,
         };

@@ -4,7 +4,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ObjectType, Str};
 
 use crate::{
-    collation::{DatabaseLocale, LocaleProvider},
+    collation::{CollationDefinition, DatabaseLocale, LocaleProvider},
     parse::{
         copy::{CopyOptionValue, read_option},
         parsed::{ParsedStatement, not_yet},
@@ -130,6 +130,8 @@ impl DatabaseStatement {
                 "lc_collate" => locale.collate = value,
                 "lc_ctype" => locale.ctype = value,
                 "icu_locale" => locale.icu_locale = value,
+                "builtin_locale" => locale.builtin_locale = value,
+                "icu_rules" => return Err(not_yet("ICU_RULES")),
                 "locale_provider" => locale.provider = value,
                 "owner" => owner = value,
                 "connection_limit" | "strategy" | "oid" | "collation_version" | "tablespace" | "allow_connections"
@@ -160,6 +162,7 @@ pub struct LocaleOptions {
     ctype: Option<String>,
     provider: Option<String>,
     icu_locale: Option<String>,
+    builtin_locale: Option<String>,
 }
 
 impl LocaleOptions {
@@ -171,12 +174,27 @@ impl LocaleOptions {
             LocaleProvider::named(name).ok_or_else(|| invalid(&format!("unrecognized locale provider: {name}")))
         };
         let provider = self.provider.as_deref().map(provider_named).transpose()?;
-        let is_icu = provider.map_or(inherited.icu.is_some(), |provider| provider == LocaleProvider::Icu);
-        let icu = self.icu_locale.clone().or(inherited.icu.filter(|_| is_icu));
-        match (is_icu, &icu) {
-            (true, None) => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "ICU locale must be specified")),
-            (false, Some(_)) => return Err(invalid("ICU locale cannot be specified unless locale provider is ICU")),
-            _ => {}
+        let provider = provider.unwrap_or(inherited.provider());
+        let mut of_provider = inherited.of_provider.filter(|definition| definition.provider == provider);
+        for (owner, locale) in
+            [(LocaleProvider::Icu, &self.icu_locale), (LocaleProvider::Builtin, &self.builtin_locale)]
+        {
+            let option = format!("{}_LOCALE", owner.name().to_uppercase());
+            if owner == provider {
+                let locale = locale.as_ref().or(self.default_locale.as_ref());
+                of_provider = locale.map(|locale| CollationDefinition::new(provider, locale)).or(of_provider);
+                if of_provider.is_none() {
+                    return Err(Error::new(
+                        SqlState::INVALID_PARAMETER_VALUE,
+                        format!("LOCALE or {option} must be specified"),
+                    ));
+                }
+            } else if locale.is_some() {
+                return Err(invalid(&format!(
+                    "{option} cannot be specified unless locale provider is {}",
+                    owner.name()
+                )));
+            }
         }
         let chosen = |specific: &Option<String>| {
             specific.clone().or_else(|| self.default_locale.clone()).filter(|name| !name.is_empty())
@@ -185,7 +203,7 @@ impl LocaleOptions {
         let locale = DatabaseLocale {
             collate: collate.unwrap_or(inherited.collate),
             ctype: ctype.unwrap_or(inherited.ctype),
-            icu,
+            of_provider,
         };
         locale.check().map(|()| locale)
     }

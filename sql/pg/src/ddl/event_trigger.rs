@@ -8,18 +8,18 @@ use super::{
     publication::plain_name,
     tag,
 };
-use crate::parse::parsed::ParsedStatement;
+use crate::parse::parsed::{ParsedStatement, not_yet};
 
 /// The command tags that fire event triggers, apart from CREATE, ALTER and DROP of a kind of object.
 const OTHER_DDL: &str = "ALTER DEFAULT PRIVILEGES, COMMENT, CREATE TABLE AS, DROP OWNED, GRANT, IMPORT FOREIGN SCHEMA, \
-    REFRESH MATERIALIZED VIEW, REVOKE, SECURITY LABEL, SELECT INTO";
+    REFRESH MATERIALIZED VIEW, REINDEX, REVOKE, SECURITY LABEL, SELECT INTO";
 /// The command tags that fire no event triggers.
 const WITHOUT_EVENTS: &str = "\
     ALTER DATABASE, ALTER EVENT TRIGGER, ALTER ROLE, ALTER SYSTEM, ALTER TABLESPACE, ANALYZE, BEGIN, CALL, \
     CHECKPOINT, CLOSE, CLUSTER, COMMIT, COMMIT PREPARED, COPY, CREATE DATABASE, CREATE EVENT TRIGGER, \
     CREATE ROLE, CREATE TABLESPACE, DEALLOCATE, DECLARE CURSOR, DELETE, DISCARD, DO, DROP DATABASE, \
     DROP EVENT TRIGGER, DROP ROLE, DROP TABLESPACE, EXECUTE, EXPLAIN, FETCH, GRANT ROLE, INSERT, LISTEN, LOAD, \
-    LOCK TABLE, MERGE, MOVE, NOTIFY, PREPARE, PREPARE TRANSACTION, REASSIGN OWNED, REINDEX, RELEASE, RESET, \
+    LOCK TABLE, MERGE, MOVE, NOTIFY, PREPARE, PREPARE TRANSACTION, REASSIGN OWNED, RELEASE, RESET, \
     REVOKE ROLE, ROLLBACK, ROLLBACK PREPARED, SAVEPOINT, SELECT, SET, SET CONSTRAINTS, SHOW, START TRANSACTION, \
     TRUNCATE TABLE, UNLISTEN, UPDATE, VACUUM";
 /// The command tags that fire `table_rewrite`.
@@ -113,6 +113,9 @@ fn read_create_action(create: &CreateEventTrigStmt) -> Result<EventTriggerAction
     use DdlEvent::{CommandEnd, CommandStart, SqlDrop, TableRewrite};
     let syntax = |message: String| Error::new(SqlState::SYNTAX_ERROR, message);
     let name = text_or_empty(&create.eventname);
+    if name == "login" {
+        return Err(not_yet("an event trigger on login"));
+    }
     let event = [CommandStart, TableRewrite, SqlDrop, CommandEnd].into_iter().find(|event| event.name() == name);
     let event = event.ok_or_else(|| syntax(format!("unrecognized event name \"{name}\"")))?;
     let mut tags = Vec::new();

@@ -53,6 +53,8 @@ pub struct PublicationParameters {
     pub publish: Option<[bool; 4]>,
     /// The parameter `publish_via_partition_root`.
     pub via_root: Option<bool>,
+    /// Whether `publish_generated_columns` is `stored` rather than `none`.
+    pub generated_columns: Option<bool>,
 }
 
 /// The tables and schemas that a statement lists.
@@ -216,6 +218,15 @@ fn read_parameters(options: &List) -> Result<PublicationParameters> {
                 parameters.publish.replace(parse_publish_option(&list)?).is_some()
             }
             "publish_via_partition_root" => parameters.via_root.replace(boolean_option(option)?).is_some(),
+            name @ "publish_generated_columns" => {
+                let value = option_text(option).unwrap_or_default().to_ascii_lowercase();
+                if value != "none" && value != "stored" {
+                    return Err(syntax_error(format!(
+                        "invalid value for publication parameter \"{name}\": \"{value}\""
+                    )));
+                }
+                parameters.generated_columns.replace(value == "stored").is_some()
+            }
             name => return Err(syntax_error(format!("unrecognized publication parameter: \"{name}\""))),
         };
         if is_repeated {

@@ -55,6 +55,20 @@ pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     }
 }
 
+/// Returns the `attstorage` of a storage mode, or `None` for the default. Fails with 22023 for an unknown mode.
+pub(super) fn storage_code(name: Option<&str>) -> Result<Option<String>> {
+    let Some(name) = name else { return Ok(None) };
+    let code = match name.to_ascii_lowercase().as_str() {
+        "default" => return Ok(None),
+        "plain" => "p",
+        "main" => "m",
+        "external" => "e",
+        "extended" => "x",
+        _ => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid storage type \"{name}\""))),
+    };
+    Ok(Some(code.to_owned()))
+}
+
 /// Returns the `attcompression` of a compression method, or `None` for the default. Fails with 22023 for an unknown
 /// method.
 pub(super) fn compression_code(name: Option<&str>) -> Result<Option<String>> {

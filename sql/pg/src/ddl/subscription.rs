@@ -13,9 +13,20 @@ use super::{
 use crate::parse::parsed::{ParsedStatement, not_yet};
 
 /// The options that ALTER SUBSCRIPTION … SET can change.
-const STORED_OPTIONS: [&str; 5] = ["slot_name", "synchronous_commit", "binary", "streaming", "disable_on_error"];
+const STORED_OPTIONS: [&str; 10] = [
+    "slot_name",
+    "synchronous_commit",
+    "binary",
+    "streaming",
+    "disable_on_error",
+    "failover",
+    "origin",
+    "password_required",
+    "run_as_owner",
+    "two_phase",
+];
 /// The options that only CREATE SUBSCRIPTION has.
-const CREATION_OPTIONS: [&str; 5] = ["connect", "enabled", "create_slot", "copy_data", "two_phase"];
+const CREATION_OPTIONS: [&str; 4] = ["connect", "enabled", "create_slot", "copy_data"];
 /// The values of `synchronous_commit`, other than the further spellings of Boolean values.
 const COMMIT_LEVELS: [&str; 5] = ["local", "remote_write", "remote_apply", "on", "off"];
 /// The maximum length of a replication slot's name, in bytes.
@@ -87,13 +98,17 @@ pub struct SubscriptionOptions {
     pub refresh: Option<bool>,
     pub binary: Option<bool>,
     pub streaming: Option<bool>,
+    /// Whether `streaming` is `parallel`.
+    pub parallel: Option<bool>,
+    pub password_required: Option<bool>,
+    /// Whether `origin` is `none` rather than `any`.
+    pub only_local: Option<bool>,
     pub disable_on_error: Option<bool>,
     /// `Some(None)` stands for NONE.
     pub slot_name: Option<Option<String>>,
     pub synchronous_commit: Option<String>,
     /// `Some(None)` stands for NONE.
     lsn: Option<Option<String>>,
-    two_phase: Option<bool>,
 }
 
 impl fmt::Debug for SubscriptionStatement {
@@ -104,14 +119,14 @@ impl fmt::Debug for SubscriptionStatement {
 
 impl SubscriptionStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. Fails with 42601 for invalid options
-    /// and for the clauses of later PostgreSQL versions, and with 0A000 for `two_phase`.
+    /// and for the clauses of later PostgreSQL versions, and with 0A000 for `two_phase`, `failover` and `run_as_owner = false`.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let (name, action) = match &parsed.node {
             Node::CreateSubscriptionStmt(create) if create.servername.is_some() => {
                 return Err(newer_syntax_error("SERVER"));
             }
             Node::CreateSubscriptionStmt(create) => {
-                let options = read_options(&create.options, &[STORED_OPTIONS, CREATION_OPTIONS].concat())?;
+                let options = read_options(&create.options, &[&STORED_OPTIONS[..], &CREATION_OPTIONS[..]].concat())?;
                 let (connection, publications) = (text_or_empty(&create.conninfo), name_parts(&create.publication));
                 let options = options.resolve_for_create()?;
                 (text_or_empty(&create.subname), SubscriptionAction::Create { connection, publications, options })
@@ -205,14 +220,34 @@ impl SubscriptionOptions {
                 return Ok(self.synchronous_commit.replace(validate_commit_level(word()?)?).is_some());
             }
             "lsn" => return Ok(self.lsn.replace(unless_none()?).is_some()),
+            "origin" => {
+                let value = word()?.to_ascii_lowercase();
+                if value != "none" && value != "any" {
+                    let message = format!("unrecognized origin value: \"{value}\"");
+                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                return Ok(self.only_local.replace(value == "none").is_some());
+            }
+            "streaming" => {
+                let is_parallel = word().is_ok_and(|mode| mode.eq_ignore_ascii_case("parallel"));
+                self.streaming = Some(is_parallel || boolean_option(option)?);
+                return Ok(self.parallel.replace(is_parallel).is_some());
+            }
+            // Each of these options has one value that FlareDB supports.
+            "two_phase" | "failover" | "run_as_owner" => {
+                let value = boolean_option(option)?;
+                let is_supported = value == (name == "run_as_owner");
+                return is_supported
+                    .then_some(false)
+                    .ok_or_else(|| not_yet(&format!("a subscription with {name} = {value}")));
+            }
             "connect" => &mut self.connect,
             "enabled" => &mut self.enabled,
             "create_slot" => &mut self.create_slot,
             "copy_data" => &mut self.copy_data,
             "refresh" => &mut self.refresh,
             "binary" => &mut self.binary,
-            "streaming" => &mut self.streaming,
-            "two_phase" => &mut self.two_phase,
+            "password_required" => &mut self.password_required,
             _ => &mut self.disable_on_error,
         };
         Ok(flag.replace(boolean_option(option)?).is_some())
@@ -247,7 +282,7 @@ impl SubscriptionOptions {
                 }
             }
         }
-        if self.two_phase == Some(true) { Err(not_yet("a subscription with two_phase")) } else { Ok(self) }
+        Ok(self)
     }
 }
 

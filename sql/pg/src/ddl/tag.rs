@@ -135,6 +135,7 @@ pub(super) fn event_trigger_tag(node: &Node) -> Option<&'static str> {
         Node::GrantStmt(grant) => return Some(if grant.is_grant { "GRANT" } else { "REVOKE" }),
         Node::AlterDefaultPrivilegesStmt(_) => return Some("ALTER DEFAULT PRIVILEGES"),
         Node::DropOwnedStmt(_) => return Some("DROP OWNED"),
+        Node::ReindexStmt(_) => return Some("REINDEX"),
         Node::RefreshMatViewStmt(_) => return Some("REFRESH MATERIALIZED VIEW"),
         Node::CreateTableAsStmt(create) if create.objtype == O::OBJECT_MATVIEW => (Verb::Create, create.objtype),
         Node::CreateTableAsStmt(_) => return Some("CREATE TABLE AS"),

@@ -518,7 +518,7 @@ impl AnalyzerCatalog {
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
         let Some(place) = relations::all().iter().position(|relation| relation.oid == oid) else { return Ok(None) };
         let mut names = AnalyzerCatalog::new();
-        names.add_pg15_relation(place)?;
+        names.add_relation_at(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
         let session_snapshot = SessionSnapshot { schemas, ..SessionSnapshot::default() };
         let query =
@@ -539,7 +539,7 @@ impl AnalyzerCatalog {
         };
         let Some(query) = self.stored_query(oid, session_snapshot)? else { return Ok(None) };
         let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
-        now.deparsed_query(query, &columns, session_snapshot).map(Some)
+        now.deparse_as_view(query, &columns, false, session_snapshot).map(Some)
     }
 
     /// Qualifies the calls of aggregates that are not on the search path. The rupg library writes them unqualified.
@@ -549,11 +549,6 @@ impl AnalyzerCatalog {
         let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));
         let (mut lexer, mut out, mut copied) = (Lexer::new(query), String::new(), 0);
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
-            // The rupg library also writes this clause of XMLSERIALIZE, which PostgreSQL 15 could not read back.
-            if query[..token.start].ends_with(' ') && query[token.start..].starts_with("NO INDENT)") {
-                out.push_str(&query[copied..token.start - 1]);
-                copied = token.start + "NO INDENT".len();
-            }
             let is_call = query[token.end..].starts_with('(') && !query[..token.start].ends_with('.');
             if let Some(function) =
                 hidden.iter().find(|function| is_call && quoted(&function.name) == query[token.start..token.end])

@@ -162,7 +162,7 @@ impl AnalyzerCatalog {
         let mut query = with_wait_policies(select_of(value), &written, self)?;
         mark_parameters(&mut query);
         let uncorrected = rupg_func::view_statement(&query, "v", &[], &runtime);
-        let text = self.deparsed_query(query, &[], session_snapshot)?;
+        let text = self.deparsed_query(query, session_snapshot)?;
         if uncorrected.is_ok_and(|uncorrected| uncorrected.ends_with(&text)) {
             return Ok(Some(deparsed.clone()));
         }
@@ -196,7 +196,7 @@ impl StatementDeparser<'_> {
         mark_parameters(&mut query);
         Ok(format!(
             " {}",
-            with_parameter_names(names.deparsed_query(query, &[], self.session_snapshot)?.trim_start(), function)
+            with_parameter_names(names.deparsed_query(query, self.session_snapshot)?.trim_start(), function)
         ))
     }
 }

@@ -1,4 +1,4 @@
-//! Deparses an analysed query as PostgreSQL 15 does, by correcting the rupg library's deparser.
+//! Deparses an analysed query as PostgreSQL 18 does, by correcting the rupg library's deparser.
 
 use rupg_analyze::Query;
 use rupg_common::{Error, Result};
@@ -30,21 +30,16 @@ pub(super) fn with_wait_policies(query: Query, text: &str, names: &AnalyzerCatal
 }
 
 impl AnalyzerCatalog {
-    /// Returns the plain text of a query, with this catalog's names. `columns` replace the names of its output columns.
-    pub(super) fn deparsed_query(
-        &self,
-        query: Query,
-        columns: &[String],
-        session_snapshot: &SessionSnapshot,
-    ) -> Result<String> {
-        // Add a second range table entry, so that the deparser qualifies every column, as PostgreSQL 15 does. It would
-        // keep a plain VALUES list from being shown as such.
+    /// Returns the plain text of a query within a rule or a function, with this catalog's names. All columns are
+    /// qualified.
+    pub(super) fn deparsed_query(&self, query: Query, session_snapshot: &SessionSnapshot) -> Result<String> {
+        // A second range table entry makes the deparser qualify every column. It would keep a plain VALUES list from
+        // being shown as such.
         let needs_second_entry = matches!(query.relations.as_slice(), [single] if {
             let own_names = single.columns.iter().map(|column| &column.name);
-            let shown_names = query.targets.iter().enumerate().map(|(at, target)| columns.get(at).unwrap_or(&target.name));
-            single.values.is_none() || !own_names.eq(shown_names)
+            single.values.is_none() || !own_names.eq(query.targets.iter().map(|target| &target.name))
         });
-        self.deparse_as_view(query, columns, needs_second_entry, session_snapshot)
+        self.deparse_as_view(query, &[], needs_second_entry, session_snapshot)
     }
 
     /// Returns the WHERE condition of a query over one table, in the format of an expression of that table.
@@ -57,7 +52,8 @@ impl AnalyzerCatalog {
         Ok(clause.trim_start_matches("WHERE").trim_start_matches(' ').to_owned())
     }
 
-    fn deparse_as_view(
+    /// Returns the plain text of a query as that of a view. `columns` replace the names of its output columns.
+    pub(super) fn deparse_as_view(
         &self,
         mut query: Query,
         columns: &[String],

@@ -78,7 +78,7 @@ impl StatementDeparser<'_> {
             let frame = format!("{} WHERE true DO NOTHING", source_text(&tokens, 0..tokens.scan_until(0, &["where"])));
             self.raw_rule_text(rule, &self.catalog_with_rule(rule, frame)?)
         })?;
-        let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, &[], self.session_snapshot)?;
+        let plain = names.deparsed_query(Query { filter: tree.qual, ..tree.base }, self.session_snapshot)?;
         let (plain_tokens, tokens) = (Tokens::new(&plain), Tokens::new(&deparsed));
         let plain = source_text(&plain_tokens, plain_tokens.scan_until(0, &["where"])..plain_tokens.all.len());
         let span = tokens.span(tokens.scan_until(0, &["where"])..tokens.scan_until(0, &["do"]));
@@ -93,7 +93,7 @@ impl StatementDeparser<'_> {
         let tree = rupg_analyze::rule_tree(&Runtime::for_analysis(self.session_snapshot, &names), rule.oid)?;
         let query = tree.and_then(|mut tree| tree.actions.pop()).ok_or_else(unsupported_error)?;
         let plain =
-            names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, &[], self.session_snapshot)?;
+            names.deparsed_query(super::query::with_wait_policies(query, text, &names)?, self.session_snapshot)?;
         let Some(pretty_text) = self.pretty.then(|| self.raw_rule_text(rule, &names).ok()).flatten() else {
             return Ok(format!(" {}", plain.trim_start()));
         };

@@ -167,6 +167,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1618, Implementation::Pg15(pg15::check_finite)),
     (1624, Implementation::Pg15(pg15::check_finite)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
+    // `pg_restore_relation_stats` and `pg_restore_attribute_stats`.
+    (6362, Implementation::Session(|_, at| Ok(super::statistics::decline_restored(at.host)))),
+    (6363, Implementation::Session(|_, at| Ok(super::statistics::decline_restored(at.host)))),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available_extension_rows()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
@@ -401,18 +404,16 @@ pub(crate) fn register() {
                         | Implementation::Regex
                 )
             ) || regex_locale::takes_pattern(row.oid);
-            let (name, namespace) = match row.oid {
-                // The rupg library's form is variadic. In the same schema, a form without VARIADIC takes precedence.
-                record_functions::PUBLICATION_TABLES => (row.name, row.namespace),
-                _ if is_known && (!differs || row.retset) => ("", row.namespace),
-                _ => (row.name, NAMESPACE),
+            let (name, namespace) = match is_known && (!differs || row.retset) {
+                true => ("", row.namespace),
+                false => (row.name, NAMESPACE),
             };
             builtin::add_system_proc(ProcRow {
                 oid: row.oid + OWN_FUNCTIONS,
                 lang: HANDED_OUT,
                 name,
                 namespace,
-                ..record_functions::pg15_proc_row(row)
+                ..*row
             });
         }
         information_schema::proc_rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
@@ -670,7 +671,9 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
 fn with_locale_pattern(function: u32, arguments: &[Value], rules: CharacterRules) -> Result<Cow<'_, [Value]>> {
     match rules {
         CharacterRules::Ascii => Ok(Cow::Borrowed(arguments)),
-        CharacterRules::Of(collator) => regex_locale::expand_pattern_arguments(function, arguments, collator.is_icu()),
+        CharacterRules::Of(collator) => {
+            regex_locale::expand_pattern_arguments(function, arguments, collator.follows_unicode())
+        }
         CharacterRules::Unicode => regex_locale::expand_arguments(function, arguments),
     }
 }

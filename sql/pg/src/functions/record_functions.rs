@@ -1,19 +1,17 @@
 //! The built-in functions that return records about the catalog or the running DDL command, such as
 //! `pg_identify_object`. The session computes their rows ([`Host::rows`]).
 
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin::{self, ProcRow};
-use rupg_types::{Record, Value, oid};
+use rupg_types::{Record, Value};
 
 use crate::Host;
 
-/// The `pg_proc.oid` of `pg_get_publication_tables`.
-pub(crate) const PUBLICATION_TABLES: u32 = 6119;
-
 /// The `pg_proc.oid` of `pg_identify_object_as_address`, `pg_event_trigger_dropped_objects`, `pg_identify_object`,
 /// `pg_get_object_address`, `pg_event_trigger_ddl_commands`, `pg_show_replication_origin_status`,
-/// `pg_stat_get_subscription`, `pg_get_publication_tables`, `pg_control_system` and `pg_control_checkpoint`.
-pub(crate) const OIDS: [u32; 10] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, PUBLICATION_TABLES, 3441, 3442];
+/// `pg_stat_get_subscription`, `pg_get_publication_tables`, `pg_control_system`, `pg_control_checkpoint` and
+/// `pg_get_sequence_data`.
+pub(crate) const OIDS: [u32; 11] = [3382, 3566, 3839, 3954, 4568, 6014, 6118, 6119, 3441, 3442, 6427];
 
 /// The functions about replication slots: `pg_proc.oid`, name, and the system view whose columns they show, if any.
 pub const SLOT_FUNCTIONS: [(u32, &str, Option<&str>); 8] = [
@@ -36,35 +34,15 @@ fn project_view_rows(function: &ProcRow, view: &str, rows: crate::Rows) -> crate
     rows.into_iter().map(pick).collect()
 }
 
-/// Returns the row of a built-in function with the signature that it has in PostgreSQL 15.
-pub(crate) fn pg15_proc_row(row: &ProcRow) -> ProcRow {
-    match row.oid {
-        PUBLICATION_TABLES => ProcRow {
-            variadic: 0,
-            argtypes: &[oid::TEXT],
-            allargtypes: Some(&[oid::TEXT, oid::OID, oid::INT2VECTOR, oid::PG_NODE_TREE]),
-            argmodes: Some(b"iooo"),
-            argnames: Some(&["pubname", "relid", "attrs", "qual"]),
-            ..*row
-        },
-        _ => ProcRow { ..*row },
-    }
-}
-
 /// Runs one of the functions in [`OIDS`], and returns its records.
 pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
-    // A call with VARIADIC or with several names resolves to the form of PostgreSQL 16.
-    if matches!((function, arguments), (PUBLICATION_TABLES, [Value::Array(_)])) {
-        let message = "function pg_get_publication_tables(text[]) does not exist";
-        return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
-    }
-    let row = builtin::proc_by_oid(function).map(pg15_proc_row);
-    let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+    let row =
+        builtin::proc_by_oid(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
     let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
     let mut rows = host.rows(row.name, arguments)?;
     if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
-        rows = project_view_rows(&row, view, rows);
+        rows = project_view_rows(row, view, rows);
     }
     Ok(rows.into_iter().map(record).collect())
 }

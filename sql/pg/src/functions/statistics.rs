@@ -1,6 +1,6 @@
 //! The values in the system tables about the planner's statistics, and the function `pg_mcv_list_items`.
 
-use rupg_common::{Error, Result};
+use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
@@ -30,6 +30,14 @@ pub fn mcv_list(items: &[McvItem]) -> Value {
         }
     }
     Value::Bytea(bytes)
+}
+
+/// Answers a call that would restore dumped statistics with false and a notice. The planner estimates from a sample of
+/// the rows, which a dump does not have.
+pub(crate) fn decline_restored(host: &dyn crate::Host) -> Value {
+    let notice = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
+    host.notice(notice.with_hint("Run ANALYZE.").as_notice());
+    Value::Bool(false)
 }
 
 /// Implements `pg_mcv_list_items`.

@@ -63,6 +63,11 @@ pub(crate) fn is_rupg_collation(name: &[String]) -> bool {
     is_predefined && name.last().is_some_and(|name| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic"))
 }
 
+/// Returns true if a COLLATE clause of the text names a predefined collation that came with cluster version 4.
+pub fn names_later_collation(text: &str) -> bool {
+    clause_names(text).iter().any(|(_, name)| crate::collation::predefined::is_later_name(name))
+}
+
 /// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
 pub fn names_locale(text: &str) -> bool {
     clause_names(text).iter().any(|(_, name)| !is_rupg_collation(name))

@@ -15,6 +15,8 @@ pub struct MaintenanceTarget {
     pub table: RelationName,
     /// The listed columns; empty if there is no column list.
     pub columns: Vec<String>,
+    /// True if ONLY was given, which excludes partitions and inheritance children.
+    pub only: bool,
 }
 
 /// The target of REINDEX.
@@ -111,6 +113,7 @@ fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
             Some(MaintenanceTarget {
                 table: name(relation),
                 columns: vacuum_relation.va_cols.iter().filter_map(column).collect(),
+                only: !relation.inh,
             })
         }
         _ => None,
@@ -118,9 +121,20 @@ fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
     relations.iter().filter_map(table).collect()
 }
 
-/// The options of VACUUM, besides the two that ANALYZE has too.
-const VACUUM_OPTIONS: [&str; 8] =
-    ["analyze", "disable_page_skipping", "freeze", "full", "index_cleanup", "parallel", "process_toast", "truncate"];
+/// The options of VACUUM, besides the three that ANALYZE has too.
+const VACUUM_OPTIONS: [&str; 11] = [
+    "analyze",
+    "disable_page_skipping",
+    "freeze",
+    "full",
+    "index_cleanup",
+    "only_database_stats",
+    "parallel",
+    "process_main",
+    "process_toast",
+    "skip_database_stats",
+    "truncate",
+];
 /// The greatest value of the option PARALLEL.
 const MAX_WORKERS: i32 = 1024;
 
@@ -132,7 +146,10 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
         let place = usize::try_from(option.location).ok();
         let syntax = |message: String| Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(place));
         match (option.defname.as_deref().unwrap_or_default(), option.arg.as_ref()) {
-            ("verbose" | "skip_locked", _) => {}
+            ("buffer_usage_limit", _) if full && !analyzes => {
+                return refuse("BUFFER_USAGE_LIMIT cannot be specified for VACUUM FULL");
+            }
+            ("verbose" | "skip_locked" | "buffer_usage_limit", _) => {}
             (name, _) if !statement.is_vacuumcmd => return syntax(format!("unrecognized ANALYZE option \"{name}\"")),
             (name, _) if !VACUUM_OPTIONS.contains(&name) => {
                 return syntax(format!("unrecognized VACUUM option \"{name}\""));
@@ -145,6 +162,12 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
             }
             ("parallel", value) if full && is_on(value) => {
                 return refuse("VACUUM FULL cannot be performed in parallel");
+            }
+            ("only_database_stats", value) if is_on(value) && !statement.rels.is_empty() => {
+                return refuse("ONLY_DATABASE_STATS cannot be specified with a list of tables");
+            }
+            ("only_database_stats", value) if is_on(value) && (analyzes || full) => {
+                return refuse("ONLY_DATABASE_STATS cannot be specified with other VACUUM options");
             }
             ("process_toast", value) if full && !is_on(value) => {
                 return refuse("PROCESS_TOAST required with VACUUM FULL");
@@ -184,7 +207,7 @@ impl Maintenance {
             Node::RepackStmt(cluster) => {
                 let relation = cluster.relation.as_deref().and_then(|range_var| range_var.relation.as_deref());
                 let targets: Vec<MaintenanceTarget> = relation
-                    .map(|relation| MaintenanceTarget { table: name(relation), columns: Vec::new() })
+                    .map(|relation| MaintenanceTarget { table: name(relation), columns: Vec::new(), only: false })
                     .into_iter()
                     .collect();
                 maintenance("CLUSTER", targets.is_empty().then_some("CLUSTER"), targets)
@@ -211,7 +234,7 @@ mod tests {
         let targets_of = |text: &str| read_maintenance(text).unwrap().kept;
         let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
-            MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns }
+            MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns, only: false }
         };
         assert_eq!(targets_of("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
         let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };

@@ -113,7 +113,43 @@ fn replace_function_with_query(node: &mut Node) {
     }
 }
 
-/// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 15 definitions instead
+/// Columns that PostgreSQL 17 has renamed: the table, the former name, and the current one. `\l` and `\dO` of psql 15
+/// and 16 read them under their former names.
+const FORMER_COLUMNS: [(&str, &str, &str); 2] =
+    [("pg_database", "daticulocale", "datlocale"), ("pg_collation", "colliculocale", "colllocale")];
+
+/// Lets the references to the column `former` read the column `current`. Does nothing if `former` may mean something
+/// else: an output column, or a column of a relation that is no system table.
+fn rename_former_column(statement: &mut Node, former: &str, current: &str) {
+    let mut is_ambiguous = false;
+    each_node(statement, &mut |node| match node {
+        Node::RangeVar(relation) => is_ambiguous |= relation.schemaname.as_deref() != Some(relations::INSIDE),
+        Node::ResTarget(target) => is_ambiguous |= target.name.as_deref() == Some(former),
+        _ => {}
+    });
+    if is_ambiguous {
+        return;
+    }
+    let is_former =
+        |fields: &[Option<Node>]| matches!(fields.last(), Some(Some(Node::String(name))) if &**name == former);
+    each_node(statement, &mut |node| {
+        if let Node::ResTarget(target) = node
+            && matches!(&target.val, Some(Node::ColumnRef(column)) if is_former(&column.fields))
+        {
+            target.name.get_or_insert_with(|| former.into());
+        }
+    });
+    each_node(statement, &mut |node| {
+        if let Node::ColumnRef(column) = node
+            && is_former(&column.fields)
+            && let Some(name) = column.fields.last_mut()
+        {
+            *name = Some(Node::String(current.into()));
+        }
+    });
+}
+
+/// Rewrites a parse tree so that its references to system relations resolve to their PostgreSQL 18 definitions instead
 /// of the rupg library's newer ones. Returns the catalog `names` with those definitions added. `path` is the search
 /// path, which has `pg_catalog` only if a schema other than the temporary one precedes it.
 pub(crate) fn redirect_system_relations(
@@ -177,8 +213,12 @@ pub(crate) fn redirect_system_relations(
     if found.is_empty() {
         return Ok(names);
     }
+    FORMER_COLUMNS
+        .iter()
+        .filter(|(table, ..)| relations::index_of(relations::PG_CATALOG, table).is_some_and(|at| found.contains(&at)))
+        .for_each(|(_, former, current)| rename_former_column(node, former, current));
     let mut names = Arc::unwrap_or_clone(names);
-    found.into_iter().try_for_each(|at| names.add_pg15_relation(at))?;
+    found.into_iter().try_for_each(|at| names.add_relation_at(at))?;
     // Listing the types again takes time, so it is done only if the statement may need a system table's row type.
     if !aliases.is_disjoint(&whole_rows) {
         names.invalidate_type_list();
@@ -235,10 +275,10 @@ impl AnalyzerCatalog {
         Ok(())
     }
 
-    /// Adds the PostgreSQL 15 definition of a system table or view to this catalog. For a view, the relations that it
+    /// Adds the PostgreSQL 18 definition of a system table or view to this catalog. For a view, the relations that it
     /// reads are added too. Does nothing for an unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
-        relations::index_of(schema, name).map_or(Ok(()), |place| self.add_pg15_relation(place))
+        relations::index_of(schema, name).map_or(Ok(()), |place| self.add_relation_at(place))
     }
 
     fn system_relation_count(&self) -> u32 {
@@ -246,8 +286,8 @@ impl AnalyzerCatalog {
         self.catalog().relations().filter(|relation| relation.oid >= first).count() as u32
     }
 
-    /// Adds the PostgreSQL 15 system relation at this position in `relations::all`.
-    pub(crate) fn add_pg15_relation(&mut self, place: usize) -> Result<()> {
+    /// Adds the PostgreSQL 18 system relation at this position in `relations::all`.
+    pub(crate) fn add_relation_at(&mut self, place: usize) -> Result<()> {
         let SystemRelation { schema, name, columns, .. } = &relations::all()[place];
         let oid = oids::system_relation_oid(OWN + place as u32);
         if self.catalog().relation(oid).is_some() {
@@ -258,8 +298,8 @@ impl AnalyzerCatalog {
         let Some(view) = views::view_at(place) else {
             return self.add_system_table(oid, inside, schema, name, columns);
         };
-        view.names.iter().try_for_each(|needed| self.add_pg15_relation(*needed))?;
-        // The view's search path. It finds the PostgreSQL 15 definition of a system relation before the rupg library's
+        view.names.iter().try_for_each(|needed| self.add_relation_at(*needed))?;
+        // The view's search path. It finds the PostgreSQL 18 definition of a system relation before the rupg library's
         // newer one.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
         let path: Vec<u32> = path.iter().map(|schema| self.ensure_system_schema(schema)).collect::<Result<_>>()?;

@@ -1,8 +1,8 @@
-//! The system relations with the columns of PostgreSQL 15, even where the rupg library defines them differently.
+//! The system relations with the columns of PostgreSQL 18, even where the rupg library defines them differently.
 //!
 //! ```text
 //!   FROM pg_database                      parsed
-//!   FROM "pg_catalog 15".pg_database      analysed: an ordinary table, in a schema that no statement can name
+//!   FROM "pg_catalog 18".pg_database      analysed: an ordinary table, in a schema that no statement can name
 //! ```
 //!
 //! The system views are defined in `catalog::views`.
@@ -13,14 +13,14 @@ pub(crate) mod regclass;
 
 use std::sync::LazyLock;
 
-/// A system table or view of PostgreSQL 15.
+/// A system table or view of PostgreSQL 18.
 #[derive(Debug)]
 pub struct SystemRelation {
     /// The relation's schema: `pg_catalog` or `information_schema`.
     pub schema: &'static str,
     /// The relation's name, such as `pg_class`.
     pub name: &'static str,
-    /// The relation's oid in PostgreSQL 15.
+    /// The relation's oid in PostgreSQL 18.
     pub oid: u32,
     /// The relation is a view.
     pub is_view: bool,
@@ -45,16 +45,15 @@ pub const SHARED_TABLES: [&str; 11] = [
     "pg_tablespace",
 ];
 
-/// The oids of PostgreSQL 15's system tables that have a TOAST table, each with the oid of that. Its index has the
+/// The oids of PostgreSQL 18's system tables that have a TOAST table, each with the oid of that. Its index has the
 /// next oid.
 #[rustfmt::skip]
-pub const TOAST_TABLES: [(u32, u32); 40] = [
-    (826, 4143), (1213, 4185), (1247, 4171), (1255, 2836), (1260, 4175), (1262, 4177), (1417, 4151), (1418, 4173),
-    (2328, 4149), (2396, 2846), (2600, 4159), (2604, 2830), (2606, 2832), (2609, 2834), (2612, 4157), (2615, 4163),
+pub const TOAST_TABLES: [(u32, u32); 39] = [
+    (826, 4143), (1213, 4185), (1247, 4171), (1255, 2836), (1262, 4177), (1417, 4151), (1418, 4173), (2328, 4149),
+    (2396, 2846), (2600, 4159), (2604, 2830), (2606, 2832), (2609, 2834), (2610, 6351), (2612, 4157), (2615, 4163),
     (2618, 2838), (2619, 2840), (2620, 2336), (2964, 2966), (3079, 4147), (3118, 4153), (3256, 4167), (3350, 4165),
     (3381, 3439), (3394, 4155), (3429, 3430), (3456, 6175), (3466, 4145), (3592, 4060), (3596, 3598), (3600, 4169),
-    (6000, 4181), (6100, 4183), (6106, 6228), (6243, 6244), (13_391, 13_394), (13_396, 13_399), (13_401, 13_404),
-    (13_406, 13_409),
+    (6100, 4183), (6106, 6228), (6243, 6244), (13_391, 13_394), (13_396, 13_399), (13_401, 13_404), (13_406, 13_409),
 ];
 
 static RELATIONS: LazyLock<Vec<SystemRelation>> = LazyLock::new(|| {
@@ -95,9 +94,9 @@ pub fn is_known(name: &str) -> bool {
     rupg_pgcatalog::catalog(name).is_some()
 }
 
-/// The name of an internal schema with PostgreSQL 15's definitions of system tables. It is needed because the rupg
+/// The name of an internal schema with PostgreSQL 18's definitions of system tables. It is needed because the rupg
 /// library's own `pg_catalog` has the columns of a later version. Users' statements cannot refer to this schema.
-pub(crate) const INSIDE: &str = "pg_catalog 15";
+pub(crate) const INSIDE: &str = "pg_catalog 18";
 
 /// If both FlareDB and the rupg library define a `pg_catalog` table with this name, returns the position of FlareDB's
 /// definition in `all()`. References to such a table must be redirected to that definition.
@@ -114,7 +113,7 @@ mod tests {
     fn every_line_is_read() {
         assert_eq!(all().len(), include_str!("relations.txt").lines().count() - 2);
         let database = named(PG_CATALOG, "pg_database").unwrap();
-        assert_eq!((database.oid, database.columns[13]), (1262, ("daticulocale", 25)));
+        assert_eq!((database.oid, database.columns[14]), (1262, ("datlocale", 25)));
         assert_eq!(named("information_schema", "schemata").unwrap().columns[0], ("catalog_name", 19));
     }
 }

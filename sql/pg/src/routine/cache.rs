@@ -223,7 +223,7 @@ impl RoutineCache {
         {
             if (place as usize) < crate::relations::all().len() {
                 let names = Arc::make_mut(&mut names);
-                names.add_pg15_relation(place as usize)?;
+                names.add_relation_at(place as usize)?;
                 names.invalidate_type_list();
             }
         }

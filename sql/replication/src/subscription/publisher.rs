@@ -203,10 +203,17 @@ impl Publisher {
     }
 
     /// Starts the stream of the transactions that commit at or after `start`.
-    pub async fn start_stream(&mut self, slot: &str, start: Lsn, publications: &[String]) -> SqlResult<()> {
-        let (slot, names) = (identifier(slot), quote_literal(&list(publications, identifier)));
-        let sql =
-            format!("START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names})");
+    pub async fn start_stream(
+        &mut self,
+        slot: &str,
+        start: Lsn,
+        subscription: &catalog::object::properties::Subscription,
+    ) -> SqlResult<()> {
+        let (slot, names) = (identifier(slot), quote_literal(&list(&subscription.publications, identifier)));
+        let origin = if subscription.only_local { ", origin 'none'" } else { "" };
+        let sql = format!(
+            "START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names}{origin})"
+        );
         self.query(&sql, "start WAL streaming").await.map(drop)
     }
 }

@@ -100,7 +100,7 @@ impl StatementPlanner {
             Command::Explain(explain) => {
                 let mut plan = StatementPlan::from_kind(PlanKind::Explain(Arc::clone(explain)));
                 let inner = &explain.inner;
-                if pg::first_parameter(&inner.sql).is_some() {
+                if !explain.is_generic && pg::first_parameter(&inner.sql).is_some() {
                     let query = self.plan(&inner.sql, &inner.command, catalog, options);
                     plan.param_types = query.map_err(|error| error.shifted(inner.at))?.param_types;
                 }

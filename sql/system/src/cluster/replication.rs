@@ -59,6 +59,10 @@ fn add_slot_row(rows: &mut SystemTable, status: &SlotStatus) {
         ("confirmed_flush_lsn", lsn_datum(slot.confirmed)),
         ("wal_status", text(if status.is_lost { "lost" } else { "reserved" })),
         ("two_phase", truth(false)),
+        ("conflicting", truth(false)),
+        ("invalidation_reason", if status.is_lost { text("wal_removed") } else { Datum::Null }),
+        ("failover", truth(false)),
+        ("synced", truth(false)),
     ]);
 }
 

@@ -216,6 +216,7 @@ fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, 
     let position =
         lsn_datum(if activity.sent_us == 0 { 0 } else { activity.position.max(overview.progress.remote_lsn) });
     rows.amend(&[
+        ("worker_type", text("apply")),
         ("pid", pid.clone()),
         ("received_lsn", position.clone()),
         ("last_msg_send_time", timestamp_datum(activity.sent_us)),
@@ -225,7 +226,11 @@ fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, 
     ]);
     if activity.copied_table != 0 {
         rows.push(&names);
-        rows.amend(&[("pid", pid), ("relid", oid(oids::of(activity.copied_table)))]);
+        rows.amend(&[
+            ("worker_type", text("table synchronization")),
+            ("pid", pid),
+            ("relid", oid(oids::of(activity.copied_table))),
+        ]);
     }
 }
 

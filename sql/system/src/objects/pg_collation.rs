@@ -52,17 +52,18 @@ fn push_collation(
     let Some(definition) = definition else { return };
     let locale = || text(&definition.locale);
     match definition.provider {
-        LocaleProvider::Icu => rows.amend(&[("collprovider", text("i")), ("colliculocale", locale())]),
-        LocaleProvider::Libc => {
-            rows.amend(&[("collprovider", text("c")), ("collcollate", locale()), ("collctype", locale())])
-        }
+        LocaleProvider::Icu | LocaleProvider::Builtin => rows.amend(&[("colllocale", locale())]),
+        LocaleProvider::Libc => rows.amend(&[("collcollate", locale()), ("collctype", locale())]),
     }
-    if definition.provider == LocaleProvider::Libc
+    if definition.provider != LocaleProvider::Icu
         && ![oids::C_COLLATION, oids::POSIX_COLLATION].contains(&collation_oid)
     {
         rows.amend(&[("collencoding", int4(crate::functions::UTF8_ENCODING as i32))]);
     }
-    rows.amend(&[("collversion", version(!definition.is_bytewise()))]);
+    rows.amend(&[
+        ("collprovider", text(definition.provider.letter())),
+        ("collversion", version(!definition.is_bytewise())),
+    ]);
 }
 
 /// Returns the version of a collation or of a database's locale. Byte order has none.

@@ -17,7 +17,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("datname", text(database.name)),
             ("datdba", oid(oids::OWNER)),
             ("encoding", int4(crate::functions::UTF8_ENCODING as i32)),
-            ("datlocprovider", text("c")),
+            ("datlocprovider", text(locale.provider().letter())),
+            ("dathasloginevt", truth(false)),
             ("datistemplate", truth(database.is_template)),
             ("datallowconn", truth(database.connects)),
             ("datconnlimit", int4(snapshot.roles().database_limit(database.id))),
@@ -28,8 +29,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("datctype", text(&locale.ctype)),
             ("datcollversion", super::pg_collation::database_version(snapshot, database.id)),
         ]);
-        if let Some(icu) = locale.icu {
-            rows.amend(&[("datlocprovider", text("i")), ("daticulocale", text(icu))]);
+        if let Some(definition) = &locale.of_provider {
+            rows.amend(&[("datlocale", text(&definition.locale))]);
         }
     }
     Ok(rows)

@@ -1,5 +1,7 @@
 //! `pg_publication`, the tables of its members, and the view `pg_publication_tables`.
 
+use std::collections::BTreeSet;
+
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     access::Class,
@@ -27,6 +29,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("pubdelete", truth(publication.delete)),
             ("pubtruncate", truth(publication.truncate)),
             ("pubviaroot", truth(publication.via_root)),
+            ("pubgencols", text(if publication.generated_columns { "s" } else { "n" })),
         ]);
     }
     Ok(rows)
@@ -50,7 +53,7 @@ pub fn relations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for publication in snapshot.of_kind(ObjectKind::Publication) {
         for (member, table, listed) in snapshot.listed_tables(publication.id) {
             let ids = [oids::view(member.id), oids::view(publication.id), oids::of(table.id)].map(Value::Oid);
-            let clauses = [filter_value(snapshot, table, Some(listed))?, column_numbers(Some(listed))];
+            let clauses = [filter_value(snapshot, table, Some(listed))?, column_numbers(&listed.columns)];
             rows.extend(vec![ids.into_iter().chain(clauses).collect()]);
         }
     }
@@ -60,12 +63,13 @@ pub fn relations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 /// The rows of `pg_publication_tables`.
 pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_publication_tables");
-    for publication in snapshot.of_kind(ObjectKind::Publication) {
+    for (publication, parameters) in snapshot.publications() {
         for (table, listed) in snapshot.published_tables(publication) {
-            let is_listed =
-                |id: u32| listed.is_none_or(|listed| listed.columns.is_empty() || listed.columns.contains(&id));
             let names = Vec::from_iter(
-                table.visible().filter(|(_, column)| is_listed(column.id)).map(|(_, column)| column.name.clone()),
+                table
+                    .visible()
+                    .filter(|(_, column)| parameters.sends(column, listed))
+                    .map(|(_, column)| column.name.clone()),
             );
             let columns = if names.is_empty() { Value::Null } else { privileges::array(names.into_iter()) };
             let filter =
@@ -77,19 +81,32 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Returns the rows of `pg_get_publication_tables`. Fails with 42704 for an unknown publication.
-pub fn tables_of(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<pg::Rows> {
-    let mut rows = Vec::new();
-    for (table, listed) in snapshot.published_tables(snapshot.unqualified(Class::Publication, name)?) {
-        rows.push(vec![Value::Oid(oids::of(table.id)), column_numbers(listed), filter_value(snapshot, table, listed)?]);
+/// Returns the rows of `pg_get_publication_tables` for the publications with these names. A partition is left out if
+/// one of them publishes it as an ancestor. Fails with 42704 for an unknown publication.
+pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Rows> {
+    let (mut rows, mut published) = (Vec::new(), BTreeSet::new());
+    for name in names {
+        let object = snapshot.unqualified(Class::Publication, name)?;
+        let Some(publication) = object.publication() else { continue };
+        for (table, listed) in snapshot.published_tables(object) {
+            let columns = table.visible().filter(|(_, column)| publication.sends(column, listed));
+            let columns = column_numbers(&Vec::from_iter(columns.map(|(_, column)| column.id)));
+            let (publication_oid, table_oid) = (Value::Oid(oids::view(object.id)), Value::Oid(oids::of(table.id)));
+            rows.push((table.id, vec![publication_oid, table_oid, columns, filter_value(snapshot, table, listed)?]));
+            published.insert(table.id);
+        }
     }
-    Ok(rows)
+    let parent = |id: &u32| snapshot.partitioned(*id).map(|table| table.id);
+    rows.retain(|(id, _)| !std::iter::successors(parent(id), parent).any(|above| published.contains(&above)));
+    Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
-/// Returns the column list as an `int2vector`, or NULL.
-fn column_numbers(listed: Option<&PublishedTable>) -> Value {
-    let Some(listed) = listed.filter(|listed| !listed.columns.is_empty()) else { return Value::Null };
-    let numbers = listed.columns.iter().map(|id| Some(Value::Int2(*id as i16))).collect();
+/// Returns the ids of columns as an `int2vector`, or NULL if there are none.
+fn column_numbers(ids: &[u32]) -> Value {
+    if ids.is_empty() {
+        return Value::Null;
+    }
+    let numbers = ids.iter().map(|id| Some(Value::Int2(*id as i16))).collect();
     Value::Array(Box::new(pg::Array::vector(numbers)))
 }
 

@@ -27,9 +27,23 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("subowner", oid(snapshot.subscription_owner(object))),
             ("subenabled", truth(subscription.enabled)),
             ("subbinary", truth(subscription.binary)),
-            ("substream", truth(subscription.streaming)),
+            (
+                "substream",
+                text(if subscription.parallel {
+                    "p"
+                } else if subscription.streaming {
+                    "t"
+                } else {
+                    "f"
+                }),
+            ),
             ("subtwophasestate", text("d")),
             ("subdisableonerr", truth(subscription.disable_on_error)),
+            ("subpasswordrequired", truth(!subscription.password_optional)),
+            // A worker never takes the role of a table's owner.
+            ("subrunasowner", truth(true)),
+            ("subfailover", truth(false)),
+            ("suborigin", text(if subscription.only_local { "none" } else { "any" })),
             ("subconninfo", text(&subscription.connection)),
             ("subslotname", subscription.slot_name.as_ref().map_or(Datum::Null, text)),
             ("subsynccommit", text(&subscription.synchronous_commit)),

@@ -105,7 +105,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Returns the `pg_type` rows of the built-in types. The SQL analyser library supplies them for a newer PostgreSQL
-/// version, so this function adds and removes row types to match the system relations of PostgreSQL 15.
+/// version, so this function adds and removes row types to match the system relations of PostgreSQL 18.
 fn builtin_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));

@@ -234,7 +234,9 @@ pub async fn pg_stats(
                 names
                     .into_iter()
                     .chain([Value::Bool(statistics.inherited)])
-                    .chain(statistics.distribution.view_columns()),
+                    .chain(statistics.distribution.view_columns())
+                    // ANALYZE collects no histograms of ranges.
+                    .chain([Value::Null, Value::Null, Value::Null]),
             )
         };
         rows.extend(columns.into_iter().map(row).collect());

@@ -54,15 +54,16 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     push_attribute(rows, oids::of(table.id), column.id, column);
     let parents = snapshot.parents_with_column(table, &column.name);
     let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
-    rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
+    rows.amend(&[("attinhcount", int2(parents as i16)), ("attislocal", truth(is_local))]);
     if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
         rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
     }
     if table.shows_missing_value(column) {
         rows.amend(&[("atthasmissing", truth(true))]);
     }
+    let target = table.annotation(AnnotationKind::Statistics, column.id).and_then(|target| target.parse().ok());
+    set_statistics_target(rows, target.unwrap_or(-1));
     for (topic, name) in [
-        (AnnotationKind::Statistics, "attstattarget"),
         (AnnotationKind::Storage, "attstorage"),
         (AnnotationKind::Compression, "attcompression"),
         (AnnotationKind::Collation, "attcollation"),
@@ -74,7 +75,14 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
 fn push_index(rows: &mut SystemTable, table: &TableDescriptor, index: &indexes::Index<'_>) {
     for ((number, column), name) in (1u32..).zip(&index.columns).zip(index.attribute_names(table)) {
         push_attribute(rows, index.oid, number, &ColumnDescriptor::new(number, name, column.column_type));
-        rows.amend(&[("attstattarget", int4(table.index_statistics_target(index.oid, number as usize - 1)))]);
+        set_statistics_target(rows, table.index_statistics_target(index.oid, number as usize - 1));
+    }
+}
+
+/// Sets `attstattarget` of the last row. It stays NULL for -1, the default.
+fn set_statistics_target(rows: &mut SystemTable, target: i32) {
+    if target >= 0 {
+        rows.amend(&[("attstattarget", int2(target as i16))]);
     }
 }
 
@@ -86,7 +94,7 @@ pub(crate) const TOAST_COLUMNS: [(&str, u32); 3] =
 static SYSTEM_COLUMNS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     use pg::oid::{CID, OID, TID, XID};
     let columns = [("ctid", TID), ("xmin", XID), ("cmin", CID), ("xmax", XID), ("cmax", CID), ("tableoid", OID)];
-    template_rows(&columns, -1, &[("attnotnull", truth(true)), ("attstattarget", int4(0))])
+    template_rows(&columns, -1, &[("attnotnull", truth(true))])
 });
 
 static OF_SEQUENCE: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
@@ -129,12 +137,10 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attrelid", oid(relation)),
         ("attname", text(&column.name)),
         ("atttypid", oid(row.oid)),
-        ("attstattarget", int4(-1)),
         ("attlen", int2(row.len)),
         ("attnum", int2(number as i16)),
         // FlareDB does not store an array column's declared number of dimensions, so report 1.
-        ("attndims", int4((row.category == 'A').into())),
-        ("attcacheoff", int4(-1)),
+        ("attndims", int2((row.category == 'A').into())),
         ("atttypmod", int4(column.column_type.type_mod)),
         ("attbyval", truth(type_row.is_some_and(|row| row.by_val))),
         ("attalign", letter(|row| row.align)),
@@ -147,7 +153,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
         ("attisdropped", truth(false)),
         ("attislocal", truth(true)),
-        ("attinhcount", int4(0)),
+        ("attinhcount", int2(0)),
         ("attcollation", oid(oids::collation_of(row.pg_type))),
     ]);
 }
@@ -158,11 +164,9 @@ fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
         ("attrelid", oid(relation)),
         ("attname", text(format!("........pg.dropped.{number}........"))),
         ("atttypid", oid(0)),
-        ("attstattarget", int4(0)),
         ("attlen", int2(4)),
         ("attnum", int2(number as i16)),
-        ("attndims", int4(0)),
-        ("attcacheoff", int4(-1)),
+        ("attndims", int2(0)),
         ("atttypmod", int4(-1)),
         ("attbyval", truth(true)),
         ("attalign", text("i")),
@@ -175,7 +179,7 @@ fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
         ("attgenerated", text("")),
         ("attisdropped", truth(true)),
         ("attislocal", truth(true)),
-        ("attinhcount", int4(0)),
+        ("attinhcount", int2(0)),
         ("attcollation", oid(0)),
     ]);
 }

@@ -120,6 +120,7 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
         ("relpages", int4(0)),
         ("reltuples", Datum::Float4(-1.0)),
         ("relallvisible", int4(0)),
+        ("relallfrozen", int4(0)),
         ("reltoastrelid", oid(0)),
         ("relhasindex", truth(relation.has_index)),
         ("relisshared", truth(false)),

@@ -11,13 +11,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut table = SystemTable::of(PG_CATALOG, NAME);
     let groups = analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Statistics).map(|object| object.id), snapshot)?;
     let mut rows = builtin::rows_of(&groups, &table, NAME)?;
-    let places = ["stxrelid", "stxstattarget", "stxkeys"].map(|column| table.place(column));
-    let [Some(relation), Some(target), Some(keys)] = places else { return Ok(table) };
+    let (Some(relation), Some(keys)) = (table.place("stxrelid"), table.place("stxkeys")) else { return Ok(table) };
     for row in &mut rows {
-        // PostgreSQL 15 shows the default target as -1, where later versions have NULL.
-        if row[target].is_null() {
-            row[target] = Value::Int4(-1);
-        }
         // The analyser numbers only the visible columns, but `attnum` also counts the dropped ones.
         let stored = row[relation].as_oid().and_then(pg::oids::id_of).and_then(|id| snapshot.by_id(id));
         let (Some(stored), Value::Array(numbers)) = (stored, &mut row[keys]) else { continue };

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use catalog::{
     name::PG_CATALOG,
     oids,
-    system_table::{SystemTable, int2, int4, oid, text, truth},
+    system_table::{SystemTable, int2, oid, text, truth},
 };
 use pg::{
     Value,
@@ -113,10 +113,11 @@ pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             ("condeferred", truth(false)),
             ("conrelid", oid(index.table.oid)),
             ("conindid", oid(index.oid)),
-            ("coninhcount", int4(0)),
+            ("coninhcount", int2(0)),
+            ("conperiod", truth(false)),
             ("conkey", text(format!("{{{}}}", index.key_vectors[0].replace(' ', ",")))),
         ]);
-        rows.amend(&["convalidated", "conislocal", "connoinherit"].map(|column| (column, truth(true))));
+        rows.amend(&["conenforced", "convalidated", "conislocal", "connoinherit"].map(|column| (column, truth(true))));
         rows.amend(&["contypid", "conparentid", "confrelid"].map(|column| (column, oid(0))));
         rows.amend(&["confupdtype", "confdeltype", "confmatchtype"].map(|column| (column, text(" "))));
     }

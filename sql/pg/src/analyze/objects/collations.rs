@@ -45,6 +45,9 @@ fn parse_definition(create: &DefineStmt) -> Result<CollationDefinition> {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options")
                 .with_detail("FROM cannot be specified together with any other options."));
         }
+        if name == "rules" {
+            return Err(not_yet("a collation with RULES"));
+        }
         let Some(at) = OPTIONS.iter().position(|candidate| *candidate == name) else {
             return Err(syntax(format!("collation attribute \"{name}\" not recognized")));
         };
@@ -72,7 +75,9 @@ fn parse_definition(create: &DefineStmt) -> Result<CollationDefinition> {
     };
     let locale = match (locale, provider, collate, ctype) {
         (Some(locale), ..) => locale,
-        (_, LocaleProvider::Icu, ..) => return Err(invalid_definition_error("parameter \"locale\" must be specified")),
+        (_, LocaleProvider::Icu | LocaleProvider::Builtin, ..) => {
+            return Err(invalid_definition_error("parameter \"locale\" must be specified"));
+        }
         (_, _, None, _) => return Err(invalid_definition_error("parameter \"lc_collate\" must be specified")),
         (.., None) => return Err(invalid_definition_error("parameter \"lc_ctype\" must be specified")),
         (_, _, Some(collate), Some(ctype)) if collate == ctype => collate,
@@ -82,7 +87,7 @@ fn parse_definition(create: &DefineStmt) -> Result<CollationDefinition> {
         let message = "nondeterministic collations not supported with this provider";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    Ok(CollationDefinition { provider, locale, is_deterministic })
+    Ok(CollationDefinition { is_deterministic, ..CollationDefinition::new(provider, &locale) })
 }
 
 impl AnalyzerCatalog {

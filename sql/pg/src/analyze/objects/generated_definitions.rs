@@ -66,9 +66,6 @@ impl AnalyzerCatalog {
         parsed: &ParsedStatement,
         session_snapshot: &SessionSnapshot,
     ) -> Result<Option<Vec<Error>>> {
-        if matches!(&parsed.node, Node::CreateStatsStmt(create) if create.defnames.is_empty()) {
-            return Err(Error::new(SqlState::SYNTAX_ERROR, "CREATE STATISTICS requires a name"));
-        }
         if self.run_domain_constraint_statement(&parsed.node, session_snapshot)? {
             return Ok(Some(Vec::new()));
         }

@@ -13,7 +13,7 @@ use rupg_catalog::{
 };
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::{self, Named};
-use rupg_sql::nodes::{Node, OPCLASS_ITEM_FUNCTION, ObjectType};
+use rupg_sql::nodes::{Node, ObjectType};
 
 use crate::{
     Address, AnalyzerCatalog, Object, ObjectKind, ParsedStatement, SessionSnapshot,
@@ -117,24 +117,6 @@ fn family_name(catalog: &Catalog, oid: u32) -> Option<String> {
         .or_else(|| builtin::named_by_oid(Named::Opfamily, oid).map(|row| qualified_name("pg_catalog", row.name)))
 }
 
-/// Returns PostgreSQL 15's error for a statement with a support function whose number its access method does not have.
-/// Later versions have one more number for btree and for GiST.
-fn function_number_error(node: &Node) -> Option<Error> {
-    let (method, items) = match node {
-        Node::CreateOpClassStmt(create) => (&create.amname, &create.items),
-        Node::AlterOpFamilyStmt(alter) => (&alter.amname, &alter.items),
-        _ => return None,
-    };
-    let (_, highest) = [("btree", 5), ("gist", 11)].into_iter().find(|(name, _)| Some(*name) == method.as_deref())?;
-    let mut numbers = items.iter().flatten().filter_map(|item| match item {
-        Node::CreateOpClassItem(item) if item.itemtype == OPCLASS_ITEM_FUNCTION => Some(item.number),
-        _ => None,
-    });
-    let number = numbers.find(|number| !(1..=highest).contains(number))?;
-    let message = format!("invalid function number {number}, must be between 1 and {highest}");
-    Some(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
-}
-
 /// Fails with 23505 if a family has two members in one place, or one operator twice, and with 54000 if it has too many.
 fn check_members(catalog: &Catalog, family: u32) -> Result<()> {
     let operators = Vec::from_iter(catalog.amops().filter(|row| row.family == family));
@@ -221,16 +203,7 @@ impl AnalyzerCatalog {
             return Err(not_yet(&format!("a user-defined operator class or family for access method {method}")));
         }
         self.catalog_mut().set_next_oid(object_oid_range(id).start);
-        match (self.run_ddl(parsed, session_snapshot), function_number_error(&parsed.node)) {
-            (Ok(_), invalid) => invalid.map_or(Ok(()), Err),
-            (Err(error), _) if error.state() != SqlState::INVALID_OBJECT_DEFINITION => Err(error),
-            (Err(_), Some(invalid)) => Err(invalid),
-            // Later versions say "ordering" where PostgreSQL 15 says "btree".
-            (Err(error), None) => Err(match error.message().strip_prefix("ordering ") {
-                Some(rest) => Error::new(error.state(), format!("btree {rest}")),
-                None => error.clone(),
-            }),
-        }
+        self.run_ddl(parsed, session_snapshot).map(drop)
     }
 
     /// Fails with 0A000 for a default class from which PostgreSQL would take the order or the equality of its type.

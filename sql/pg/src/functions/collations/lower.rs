@@ -279,7 +279,7 @@ impl CollatedOperation<'_> {
         };
         let own_cases = collation.collator.filter(|candidate| match overrides::changes_case(call) {
             true => candidate.has_special_casing(),
-            false => candidate.is_icu() && has_pattern(call, regex_locale::may_have_class),
+            false => candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class),
         });
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
         if let Some(argument) = ascii.or(own_cases.map(Collator::to_argument))

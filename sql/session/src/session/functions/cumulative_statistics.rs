@@ -140,7 +140,7 @@ const COUNTERS: [(&str, Counter); 25] = [
 ];
 
 /// The kinds of statistics of which PostgreSQL has one entry for the whole server.
-const SERVER_KINDS: [&str; 5] = ["archiver", "bgwriter", "checkpointer", "slru", "wal"];
+const SERVER_KINDS: [&str; 6] = ["archiver", "bgwriter", "checkpointer", "io", "slru", "wal"];
 
 fn counter_named(name: &str) -> Option<Counter> {
     COUNTERS.iter().find(|(counter_name, _)| *counter_name == name).map(|(_, counter)| *counter)
@@ -149,10 +149,12 @@ fn counter_named(name: &str) -> Option<Counter> {
 /// Returns the oid of the view that `pg_stat_reset_shared(target)` resets. Fails with 22023 for an unknown target.
 fn shared_view(target: &str) -> SqlResult<u32> {
     let view = pg::relations::named(PG_CATALOG, &format!("pg_stat_{target}"));
-    let view = view.filter(|_| matches!(target, "archiver" | "bgwriter" | "recovery_prefetch" | "wal"));
+    let view = view.filter(|_| {
+        matches!(target, "archiver" | "bgwriter" | "checkpointer" | "io" | "recovery_prefetch" | "slru" | "wal")
+    });
     view.map(|view| view.oid).ok_or_else(|| {
         SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized reset target: \"{target}\""))
-            .with_hint("Target must be \"archiver\", \"bgwriter\", \"recovery_prefetch\", or \"wal\".")
+            .with_hint("Target must be \"archiver\", \"bgwriter\", \"checkpointer\", \"io\", \"recovery_prefetch\", \"slru\", or \"wal\".")
     })
 }
 

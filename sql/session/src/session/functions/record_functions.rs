@@ -2,8 +2,10 @@
 
 use catalog::{
     Address,
+    access::Securable,
     error::{SqlError, SqlResult},
     large_object,
+    role::acl,
 };
 use pg::{Rows, Value};
 use system::{
@@ -13,10 +15,24 @@ use system::{
 
 use super::{large_objects::current_large_objects, origins::origin_status_reader};
 use crate::session::{
+    TransactionAccess,
     host::SessionHost,
     utility::event_triggers::executed_commands,
     walsender::control_data::{control_checkpoint, control_system},
 };
+
+/// Returns `last_value` and `is_called` of a sequence. Both are NULL for another relation, or if the user may not read it.
+async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> SqlResult<Vec<Value>> {
+    let snapshot = access.snapshot();
+    let sequence = oid.and_then(pg::oids::id_of).and_then(|id| snapshot.sequence(id));
+    let Some(sequence) = sequence.filter(|found| snapshot.check(&Securable::sequence(found), acl::SELECT).is_ok())
+    else {
+        return Ok(vec![Value::Null, Value::Null]);
+    };
+    let (reader, _) = access.reader().await?;
+    let value = access.backend.sequences.value(reader.main(), sequence).await?;
+    Ok(vec![Value::Int8(value.last), Value::Bool(value.called)])
+}
 
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
@@ -44,7 +60,16 @@ impl SessionHost<'_> {
                 }
             }
             "pg_get_publication_tables" => {
-                pg_publication::tables_of(&catalog, arguments.first().and_then(Value::as_str).unwrap_or_default())
+                let [Value::Array(names)] = arguments else { return Ok(Rows::new()) };
+                pg_publication::tables_of(
+                    &catalog,
+                    &Vec::from_iter(names.values.iter().flatten().filter_map(Value::as_str)),
+                )
+            }
+            "pg_get_sequence_data" => {
+                crate::session::host::nested_reads::note_observation();
+                let (mut session, oid) = (self.session.borrow_mut(), arguments.first().and_then(Value::as_oid));
+                Ok(vec![self.guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
             }
             "pg_show_replication_origin_status" => {
                 let mut session = self.session.borrow_mut();

@@ -9,7 +9,7 @@ use catalog::{
     error::SqlResult,
     name::PG_CATALOG,
     system_table::{SystemTable, text, truth},
-    types::Datum,
+    types::{Datum, PgType},
 };
 use gateway::{
     Gateway,
@@ -118,7 +118,7 @@ fn pg_file_settings(roles: &catalog::Roles) -> SystemTable {
 fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
     let word = |text: &str| Value::Text(text.to_owned());
     let list = |words: &[Word]| privileges::array(words.iter().map(|word| word.text.clone()));
-    let row = |rule: &Rule| {
+    let row = |(number, rule): (i32, &Rule)| {
         let method = match rule.method {
             Method::Trust => "trust",
             Method::Reject => "reject",
@@ -129,6 +129,8 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
         let option =
             rule.client_cert.map(|check| if check == ClientCert::VerifyCa { "verify-ca" } else { "verify-full" });
         vec![
+            Value::Int4(number),
+            Value::Null,
             Value::Int4(rule.line as i32),
             word(rule.tls.map_or("host", |tls| if tls { "hostssl" } else { "hostnossl" })),
             list(&rule.databases),
@@ -141,7 +143,7 @@ fn pg_hba_file_rules(rules: &[Rule]) -> SystemTable {
         ]
     };
     let mut rows = SystemTable::of(PG_CATALOG, "pg_hba_file_rules");
-    rows.extend(rules.iter().map(row).collect());
+    rows.extend((1..).zip(rules).map(row).collect());
     rows
 }
 
@@ -165,13 +167,18 @@ fn pg_prepared_statements(statements: &PreparedStatements) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_prepared_statements");
     for (name, prepared) in statements.iter() {
         let Some(named) = prepared.named.as_ref().filter(|_| !name.is_empty()) else { continue };
-        let types: Vec<String> =
-            prepared.plan.param_types.iter().map(|pg_type| format!("\"{}\"", pg_type.sql_name())).collect();
+        let type_list = |types: Vec<PgType>| {
+            let names = Vec::from_iter(types.iter().map(|pg_type| pg_type.oid().to_string()));
+            text(format!("{{{}}}", names.join(",")))
+        };
+        let fields = prepared.plan.fields.as_ref();
+        let result_types = fields.map(|fields| fields.iter().map(|field| field.column_type.pg_type).collect());
         rows.push(&[
             ("name", text(name)),
             ("statement", text(&named.statement)),
             ("prepare_time", Datum::TimestampTz(named.at_us as i64)),
-            ("parameter_types", text(format!("{{{}}}", types.join(",")))),
+            ("parameter_types", type_list(prepared.plan.param_types.clone())),
+            ("result_types", result_types.map_or(Datum::Null, type_list)),
             ("from_sql", truth(named.by_sql)),
             ("custom_plans", Datum::Int8(named.plan_counts[0].load(Ordering::Relaxed))),
             ("generic_plans", Datum::Int8(named.plan_counts[1].load(Ordering::Relaxed))),

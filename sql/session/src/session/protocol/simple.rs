@@ -169,6 +169,7 @@ impl Session {
         }
         // PREPARE and function definitions may contain `$n`, which get their values later.
         let has_own = match &classified {
+            ClassifiedStatement::Command(Command::Explain(explain)) => explain.is_generic,
             ClassifiedStatement::Command(command) => matches!(command, Command::Prepare(_) | Command::Define(_)),
             ClassifiedStatement::Utility(statement) => statement.has_own_parameters(),
         };

@@ -26,7 +26,7 @@ macro_rules! sql_log {
 impl SessionLog<'_> {
     /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".
     pub fn connection(&self, client: &str, transport: &str) {
-        if self.settings.is_on("log_connections") {
+        if !matches!(self.settings.show("log_connections"), Ok("" | "off")) {
             let application_name = self.settings.show("application_name").unwrap_or_default();
             sql_log!(self, client, transport, application_name, "connection authorized");
         }

@@ -71,8 +71,10 @@ impl Session {
 
     /// Runs an EXPLAIN inside a function. It shows an executor plan, because functions never use key plans.
     pub(crate) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
-        check_no_parameters(text)?;
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
+        if !explain.is_generic {
+            check_no_parameters(text)?;
+        }
         let mut explain = Arc::unwrap_or_clone(explain);
         explain.inner.command = without_key_plan(&explain.inner.command);
         self.explain_rows(&explain, &[], &[], false).await
@@ -91,6 +93,11 @@ impl Session {
         let outer_trips = self.transaction.round_trips.clone();
         let queries = match &explain.inner.command {
             Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, types, params)).await,
+            // A key plan needs the values of its parameters.
+            command if explain.is_generic => {
+                let inner = InnerStatement { command: without_key_plan(command), ..explain.inner.clone() };
+                Box::pin(self.explain_inner(&inner, types, &[], explain.options)).await
+            }
             _ => self.explain_inner(&explain.inner, types, params, explain.options).await,
         };
         self.transaction.round_trips = outer_trips;

@@ -7,7 +7,7 @@ use gateway::config::{ClientAccess, Startup};
 use pg::settings::SetStatement;
 
 use super::{
-    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, Settings, TEXT_SEARCH, default_of_ignored,
+    SEARCH_PATH, SEED, SESSION_AUTHORIZATION, TEXT_SEARCH, default_of_ignored, descriptions::flags_of,
     identity::text_search_configuration, identity_setting, ignored_settings::parse_bool, start_options,
     values::parse_seed,
 };
@@ -68,13 +68,14 @@ impl SettingsEditor<'_> {
             return Ok(());
         }
         match (set.assignment.name.as_deref(), set.assignment.value.as_deref()) {
-            (Some(name), value) if is_transaction_mode(name) => {
-                let value = value
-                    .map_or_else(|| Settings::default().show(name).map(str::to_owned), |value| Ok(value.to_owned()))?;
+            (Some(name), None) if flags_of(name).any(|flag| flag == "NO_RESET") => {
+                Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("parameter \"{name}\" cannot be reset")))
+            }
+            (Some(name), Some(value)) if is_transaction_mode(name) => {
                 let applies = self.transaction.in_block()
                     || self.transaction.is_in_function()
                     || transaction::in_implicit_block(self.backend);
-                self.transaction().set_transaction_mode(name, &value, applies)
+                self.transaction().set_transaction_mode(name, value, applies)
             }
             (Some(name), value) => self.assign_setting(name, value, set.local),
             (None, _) => {

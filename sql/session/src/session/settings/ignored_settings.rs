@@ -2,7 +2,7 @@
 //! I/O.
 //!
 //! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
-//! PostgreSQL 15. No setting that would change a result is among them, except that `enable_indexscan = off` makes a
+//! PostgreSQL 18. No setting that would change a result is among them, except that `enable_indexscan = off` makes a
 //! search of a vector index exact.
 
 use std::sync::LazyLock;
@@ -17,31 +17,35 @@ const SWITCHES: &str = "\
     jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
     log_planner_stats=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
     trace_sort=off track_activities=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
-    wal_init_zero=on wal_recycle=on";
+    wal_init_zero=on wal_recycle=on enable_distinct_reordering=on enable_group_by_reordering=on enable_presorted_aggregate=on \
+    enable_self_join_elimination=on log_lock_failures=off md5_password_warnings=on track_cost_delay_timing=off vacuum_truncate=on";
 
 /// Numeric settings with an optional unit, as `name=default`.
 const AMOUNTS: &str = "\
     backend_flush_after=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
     cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 \
-    effective_cache_size=4GB effective_io_concurrency=1 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
+    effective_cache_size=4GB effective_io_concurrency=16 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
     geqo_seed=0 geqo_selection_bias=2 geqo_threshold=12 gin_pending_list_limit=4MB hash_mem_multiplier=2 jit_above_cost=100000 \
     jit_inline_above_cost=500000 jit_optimize_above_cost=500000 join_collapse_limit=8 log_min_duration_sample=-1 \
     log_parameter_max_length_on_error=0 log_statement_sample_rate=1 \
-    log_temp_files=-1 log_transaction_sample_rate=0 logical_decoding_work_mem=64MB maintenance_io_concurrency=10 \
+    log_temp_files=-1 log_transaction_sample_rate=0 logical_decoding_work_mem=64MB maintenance_io_concurrency=16 \
     maintenance_work_mem=64MB max_parallel_maintenance_workers=2 max_parallel_workers=8 max_parallel_workers_per_gather=2 \
     max_stack_depth=100kB min_parallel_index_scan_size=512kB min_parallel_table_scan_size=8MB parallel_setup_cost=1000 \
     parallel_tuple_cost=0.1 random_page_cost=4 recursive_worktable_factor=10 seq_page_cost=1 temp_buffers=8MB temp_file_limit=-1 \
     vacuum_cost_delay=0 vacuum_cost_limit=200 vacuum_cost_page_dirty=20 vacuum_cost_page_hit=1 vacuum_cost_page_miss=2 \
     vacuum_failsafe_age=1600000000 vacuum_freeze_min_age=50000000 vacuum_freeze_table_age=150000000 \
     vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \
-    wal_skip_threshold=2MB work_mem=4MB";
+    wal_skip_threshold=2MB work_mem=4MB io_combine_limit=128kB vacuum_buffer_usage_limit=2MB \
+    vacuum_max_eager_freeze_failure_rate=0.03";
 
 /// Enum settings, as `name=default:allowed,values`.
 const WORDS: &str = "\
     compute_query_id=auto:auto,regress,on,off constraint_exclusion=partition:partition,on,off \
-    default_toast_compression=pglz:pglz,lz4 force_parallel_mode=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
+    default_toast_compression=pglz:pglz,lz4 debug_parallel_query=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
+    debug_logical_replication_streaming=buffered:buffered,immediate file_copy_method=copy:copy,clone \
+    icu_validation_level=warning:disabled,debug5,debug4,debug3,debug2,debug1,log,notice,warning,error \
     wal_compression=off:pglz,lz4,zstd,on,off";
 
 /// String settings, as `name=default`.
@@ -65,7 +69,10 @@ const SERVER: &str = "\
     max_replication_slots=200 max_slot_wal_keep_size=-1 max_wal_size=1GB max_worker_processes=8 min_wal_size=80MB \
     segment_size=1GB shared_buffers=128MB shared_preload_libraries= synchronous_standby_names= \
     track_activity_query_size=1kB track_commit_timestamp=off unix_socket_directories= wal_block_size=8192 \
-    wal_buffers=4MB wal_keep_size=0 wal_level=logical wal_log_hints=off wal_segment_size=16MB";
+    wal_buffers=4MB wal_keep_size=0 wal_level=logical wal_log_hints=off wal_segment_size=16MB \
+    allow_alter_system=on autovacuum_vacuum_max_threshold=100000000 autovacuum_worker_slots=16 huge_pages_status=off \
+    idle_replication_slot_timeout=0 io_method=sync reserved_connections=0 summarize_wal=off sync_replication_slots=off \
+    synchronized_standby_slots=";
 
 /// The type of a setting's value.
 enum ValueType {
@@ -166,7 +173,7 @@ mod tests {
         assert_eq!(value("enable_seqscan", "FALSE").as_deref(), Some("off"));
         assert_eq!(value("Maintenance_Work_Mem", "1GB").as_deref(), Some("1GB"));
         assert_eq!(value("random_page_cost", "1.1").as_deref(), Some("1.1"));
-        assert_eq!(value("force_parallel_mode", "1").as_deref(), Some("on"));
+        assert_eq!(value("debug_parallel_query", "1").as_deref(), Some("on"));
         assert_eq!(value("constraint_exclusion", "sometimes"), None);
         assert_eq!(find("max_replication_slots").unwrap().default, replication::slots::MAX_SLOTS.to_string());
         assert_eq!(value("random_page_cost", "cheap"), None);

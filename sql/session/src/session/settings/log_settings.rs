@@ -19,6 +19,10 @@ pub(crate) const NAMES: &[&str] = &[
     TRACE_SAMPLE_RATE,
 ];
 
+/// The values of `log_connections`. All but the first two log each login, in one line.
+pub(crate) const CONNECTION_ASPECTS: &[&str] =
+    &["", "off", "on", "all", "receipt", "authentication", "authorization", "setup_durations"];
+
 /// The values of `log_statement`. Each logs the statements of its own class and of the classes before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogClass {

@@ -125,7 +125,7 @@ const ROWS: &[SettingDefinition] = &[
     define("TimeZone", "UTC", SettingKind::TimeZone, true),
     define("bytea_output", "hex", SettingKind::OneOf(&["hex", "escape"]), false),
     define("extra_float_digits", "1", SettingKind::Integer(-15, 3), false),
-    define(SEARCH_PATH, "\"$user\", public", SettingKind::SearchPath, false),
+    define(SEARCH_PATH, "\"$user\", public", SettingKind::SearchPath, true),
     define(TEXT_SEARCH, pg::languages::DEFAULT, SettingKind::TextSearch, false),
     define("statement_timeout", "0", SettingKind::Duration, false),
     define("lock_timeout", "0", SettingKind::Duration, false),
@@ -142,6 +142,8 @@ const ROWS: &[SettingDefinition] = &[
     define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
     define("row_security", "on", BOOL, false),
     define("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
+    define("scram_iterations", "4096", SettingKind::DefaultOnly, true),
+    define("event_triggers", "on", BOOL, false),
     define("lo_compat_privileges", "off", BOOL, false),
     define("check_function_bodies", "on", BOOL, false),
     define("default_table_access_method", "heap", SettingKind::Free, false),
@@ -189,7 +191,7 @@ const ROWS: &[SettingDefinition] = &[
     define("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
     define(SEED, "unavailable", SettingKind::Seed, false),
     define("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
-    define("log_connections", "off", BOOL, false),
+    define("log_connections", "", SettingKind::OneOf(log_settings::CONNECTION_ASPECTS), false),
     define("log_disconnections", "off", BOOL, false),
     define("log_duration", "off", BOOL, false),
     define("log_lock_waits", "off", BOOL, false),
@@ -423,6 +425,8 @@ static POSITIONS: LazyLock<HashMap<&'static str, usize>> =
 fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     // `SET TIME ZONE` and old clients spell this name differently.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
+    // Roles and functions of older clusters may have stored this former name.
+    let name = if name.eq_ignore_ascii_case("force_parallel_mode") { "debug_parallel_query" } else { name };
     // Try a hash lookup of the exact spelling before the case-insensitive search. Internal lookups are frequent.
     let at = POSITIONS.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
@@ -809,7 +813,7 @@ impl Settings {
         }
     }
 
-    /// Shows the locale of the database in `lc_collate` and `lc_ctype`.
+    /// Shows the locale of the database in `lc_collate` and `lc_ctype`, which clients of PostgreSQL 15 ask for.
     pub(super) fn set_locale(&mut self, locale: pg::collation::DatabaseLocale) {
         self.store(POSITIONS["lc_collate"], locale.collate);
         self.store(POSITIONS["lc_ctype"], locale.ctype);

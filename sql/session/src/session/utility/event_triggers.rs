@@ -22,7 +22,7 @@ use gateway::thread;
 use pg::{
     ObjectKind, ParsedStatement, Rows,
     access::AccessStatement,
-    ddl::{CreateIndex, Ddl, DdlCommand, DdlEvent, Utility},
+    ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Utility},
 };
 use syntax::split_points;
 
@@ -37,7 +37,6 @@ use crate::{
         Session, SessionView, TransactionAccess,
         host::HostScope,
         protocol::portal::{Portal, RunningStatement},
-        settings::log_settings::LogClass,
         transaction::RoutineState,
     },
 };
@@ -167,7 +166,10 @@ pub(super) struct EventTriggerRunner<'a> {
 impl EventTriggerRunner<'_> {
     async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let (tag, is_apart) = (self.command.tag, single && self.command.is_concurrent);
-        self.session.transaction().admit_write(tag, false)?;
+        // A read-only transaction may run REINDEX.
+        if !matches!(self.command.subject, CommandSubject::Indexes(_)) {
+            self.session.transaction().admit_write(tag, false)?;
+        }
         self.fire_event(DdlEvent::CommandStart).await?;
         if is_apart {
             Box::pin(self.check_concurrent_command()).await?;
@@ -284,12 +286,14 @@ impl EventTriggerRunner<'_> {
 pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal: &Portal) -> bool {
     let is_ddl = match portal.plan.kind {
         PlanKind::Define(_) | PlanKind::CreateAs(_) => true,
-        _ => portal.prepared.utility.as_ref().is_some_and(|statement| matches!(statement.log_class(), LogClass::Ddl)),
+        _ => portal.prepared.utility.as_ref().is_some_and(|statement| statement.may_fire_event_triggers()),
     };
     if is_ddl {
         access.rebase();
     }
-    is_ddl && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
+    is_ddl
+        && access.settings.is_on("event_triggers")
+        && (!access.catalog.holds() || access.snapshot().of_kind(ObjectKind::EventTrigger).next().is_some())
 }
 
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.

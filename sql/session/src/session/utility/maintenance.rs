@@ -68,7 +68,7 @@ impl UtilityStatement for Maintenance {
     }
 }
 
-/// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their partitions, or all if none
+/// Returns the tables that a VACUUM, ANALYZE or CLUSTER works on: the named ones with their descendants, or all if none
 /// is named. The flag is true for a table that the statement names itself. The list has the named columns.
 fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool, &'a [String])> {
     if statement.kept.is_empty() {
@@ -80,9 +80,14 @@ fn target_tables<'a>(statement: &'a Maintenance, catalog: &CatalogSnapshot) -> V
         return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false, &[][..])).collect();
     }
     let mut all = Vec::new();
-    for MaintenanceTarget { table: (schema, name), columns } in &statement.kept {
+    for MaintenanceTarget { table: (schema, name), columns, only } in &statement.kept {
         let Ok(table) = catalog.resolve(schema.as_deref(), name) else { continue };
-        let members = catalog.with_partitions(table.id).into_iter().enumerate();
+        let members = match statement.tag {
+            CLUSTER => catalog.with_partitions(table.id),
+            _ if *only => vec![table],
+            _ => catalog.visible_descendants(table.id),
+        };
+        let members = members.into_iter().enumerate();
         all.extend(members.map(|(at, member)| (Arc::clone(member), at == 0, &columns[..])));
     }
     all
@@ -264,7 +269,7 @@ fn change_descriptor(
 /// Fails with 42P01 or 42703 if a named table or column does not exist.
 fn check_target(
     catalog: &CatalogSnapshot,
-    MaintenanceTarget { table: name, columns }: &MaintenanceTarget,
+    MaintenanceTarget { table: name, columns, .. }: &MaintenanceTarget,
 ) -> SqlResult<()> {
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {

@@ -57,6 +57,10 @@ pub trait UtilityStatement: fmt::Debug + Send + Sync {
     fn has_own_parameters(&self) -> bool {
         false
     }
+    /// Returns false if the statement is sure to fire no event trigger.
+    fn may_fire_event_triggers(&self) -> bool {
+        self.log_class() == LogClass::Ddl
+    }
     /// The lowest value of `log_statement` that logs the statement.
     fn log_class(&self) -> LogClass {
         LogClass::Ddl

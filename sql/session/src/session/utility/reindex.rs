@@ -36,6 +36,9 @@ impl UtilityStatement for Reindex {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
+    fn may_fire_event_triggers(&self) -> bool {
+        true
+    }
     fn has_steps(&self) -> bool {
         true
     }

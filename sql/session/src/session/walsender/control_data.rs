@@ -14,10 +14,10 @@ use crate::session::SessionView;
 
 /// The cluster's timeline. A failover does not fork the history, so there is only one.
 pub(super) const TIMELINE: i32 = 1;
-/// The `pg_control_version` of PostgreSQL 15.
-const CONTROL_VERSION: i32 = 1300;
-/// The `catalog_version_no` of PostgreSQL 15.
-const CATALOG_VERSION: i32 = 202_209_061;
+/// The `pg_control_version` of PostgreSQL 18.
+const CONTROL_VERSION: i32 = 1800;
+/// The `catalog_version_no` of PostgreSQL 18.
+const CATALOG_VERSION: i32 = 202_506_291;
 /// The number of columns from `next_xid` to `newest_commit_ts_xid`. FlareDB has none of these counters.
 const COUNTERS: usize = 11;
 

@@ -289,10 +289,10 @@ fn snapshot_action(options: &[CommandOption]) -> SqlResult<SnapshotAction> {
                 let message = format!("unrecognized value for CREATE_REPLICATION_SLOT option \"{name}\": \"{other}\"");
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
-            ("two_phase", value) => match value.unwrap_or("true").to_ascii_lowercase().as_str() {
+            ("two_phase" | "failover", value) => match value.unwrap_or("true").to_ascii_lowercase().as_str() {
                 "false" | "off" | "0" => {}
-                "true" | "on" | "1" => return Err(SqlError::unsupported("a replication slot with two_phase")),
-                _ => return Err(SqlError::syntax("two_phase requires a Boolean value")),
+                "true" | "on" | "1" => return Err(SqlError::unsupported(format!("a replication slot with {name}"))),
+                _ => return Err(SqlError::syntax(format!("{name} requires a Boolean value"))),
             },
             _ => return Err(SqlError::syntax(format!("unrecognized option: {name}"))),
         }
