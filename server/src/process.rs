@@ -238,13 +238,17 @@ impl Server {
         let listener = Arc::clone(&self.sql_listener);
         let is_serving = Box::new(move || listener.phase() == Phase::Serving);
         self.tasks.run("subscriptions", subscriber::run(Arc::clone(&sql_node), is_serving));
-        let (ttl_jobs, mut stopping) = (ttl::run(Arc::clone(&sql_node)), self.stopping.subscribe());
-        self.tasks.run("row-level TTL", async move {
-            tokio::select! {
-                () = ttl_jobs => {}
-                _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
-            }
-        });
+        for (name, jobs) in
+            [("row-level TTL", ttl::run(Arc::clone(&sql_node))), ("pg_cron", cron::run(Arc::clone(&sql_node)))]
+        {
+            let mut stopping = self.stopping.subscribe();
+            self.tasks.run(name, async move {
+                tokio::select! {
+                    () = jobs => {}
+                    _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
+                }
+            });
+        }
         // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
         let _ = self.sql_listener.sql_node.set(sql_node);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");

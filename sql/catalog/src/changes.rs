@@ -93,6 +93,9 @@ impl CatalogChanges {
         let shows_round_trips = |object: &Object| {
             object.extension.is_some() && object.statements.iter().any(|text| text.contains("sequential_round_trips"))
         };
+        let has_extension = |name: &str| {
+            self.put_objects.iter().any(|object| object.kind == ObjectKind::Extension && object.name == name)
+        };
         let roles = self.roles.as_deref();
         let uses = [
             (Feature::ExtendedObjects, self.put_objects.iter().any(shows_round_trips)),
@@ -103,6 +106,8 @@ impl CatalogChanges {
                 Feature::ExclusionConstraints,
                 self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
             ),
+            (Feature::SpatialAndSparseTypes, has_extension("cube")),
+            (Feature::CronJobs, has_extension(pg::extensions::pg_cron::NAME)),
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::RowLevelTtl, self.put.iter().any(|table| table.ttl_expression().is_some())),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),

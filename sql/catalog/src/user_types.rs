@@ -154,7 +154,8 @@ impl TypeSnapshot {
         let mut entries = BTreeMap::from_iter(catalog.of_kind(ObjectKind::Type).map(|object| {
             let unchanged = earlier.filter(|earlier| earlier.objects.get(&object.id) == Some(object));
             let reused = unchanged.and_then(|earlier| earlier.entries.get(&object.id).cloned());
-            (object.id, reused.unwrap_or_else(|| Arc::new(TypeRows::new(object.id, object.extension.is_none(), &set))))
+            let is_users = object.extension.is_none() || !pg::extensions::is_base_type(&object.name);
+            (object.id, reused.unwrap_or_else(|| Arc::new(TypeRows::new(object.id, is_users, &set))))
         }));
         for (id, row_type) in &objects.tables {
             let unchanged = earlier.filter(|earlier| earlier.tables.get(id) == Some(row_type));
@@ -176,7 +177,7 @@ impl TypeSnapshot {
 }
 
 impl TypeRows {
-    /// Creates the entry of the type or table `id`. `is_users` is false for the type of an extension.
+    /// Creates the entry of the type or table `id`. `is_users` is false for a base type of an extension.
     fn new(id: u32, is_users: bool, set: &TypeSet) -> Self {
         let mut entry = TypeRows { rows: Vec::new(), is_domain: false, database: set.database() };
         for (found, sql_name) in set.rows(id) {

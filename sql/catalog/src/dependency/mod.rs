@@ -20,6 +20,7 @@ pub use of_table::{PartitionMember, partition_members};
 use pg::{
     Dependency, DependencyKind,
     dependencies::{PG_EXTENSION, PG_NAMESPACE},
+    extensions::pg_cron,
     oids::object_of,
 };
 
@@ -35,6 +36,12 @@ pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<
         .for_each(|table| of_table::add_dependencies(&mut rows, catalog, table));
     ids.iter().filter_map(|id| catalog.sequence(*id)).for_each(|sequence| add_sequence(&mut rows, catalog, sequence));
     of_object::add_dependencies(&mut rows, catalog, ids.iter().filter_map(|id| catalog.object(*id)));
+    if let Some(extension) = catalog.extension(pg_cron::NAME) {
+        let members = catalog.cron_members().into_iter().filter(|(id, _)| ids.contains(id));
+        for address in members.flat_map(|(id, _)| catalog.addresses(id).unwrap_or_default()) {
+            rows.add(address, DependencyKind::Extension, [Address::new(PG_EXTENSION, oids::view(extension.id))]);
+        }
+    }
     rows.0.into_iter().collect()
 }
 
@@ -132,7 +139,8 @@ impl<'a> Graph<'a> {
         };
         if address.class == PG_EXTENSION {
             let members = catalog.objects().filter(|object| object.extension == object_of(address.oid));
-            ids.extend(members.map(|member| member.id));
+            ids.extend(members.chain(catalog.of_kind(pg::ObjectKind::Extension)).map(|member| member.id));
+            ids.extend(catalog.cron_members().into_iter().map(|(id, _)| id));
         }
         ids.retain(|id| self.loaded_ids.insert(*id));
         for row in of(catalog, ids) {

@@ -25,11 +25,10 @@ pub(super) fn add_dependencies<'a>(
                 rows.add(super::collation_address(object.id), Normal, [schema_address(catalog, &object.schema)]);
             }
             ObjectKind::Extension => {
-                rows.add(
-                    Address::new(PG_EXTENSION, oids::view(object.id)),
-                    Normal,
-                    [schema_address(catalog, &object.schema)],
-                );
+                let address = |extension: &Object| Address::new(PG_EXTENSION, oids::view(extension.id));
+                let required = pg::extensions::named(&object.name).and_then(|known| catalog.extension(known.requires?));
+                rows.add(address(object), Normal, required.map(address));
+                rows.add(address(object), Normal, [schema_address(catalog, &object.schema)]);
             }
             _ if let Some(address) = object.own_address() => add_referenced(rows, catalog, object, address),
             _ => addresses.push(object),

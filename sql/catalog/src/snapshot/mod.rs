@@ -3,6 +3,7 @@
 
 pub(crate) mod callees;
 pub mod directory;
+mod extension;
 pub mod links;
 pub mod partition_constraint;
 pub mod placement;

@@ -5,7 +5,7 @@
 //! | btree, hash, brin; spgist over text | the values of the keys |
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
-//! | gist, spgist over a range; trigram classes; exclusion constraints other than btree | terms by operator class |
+//! | gist, spgist over a range or a cube; trigram classes; exclusion constraints other than btree | terms by operator class |
 //! | hnsw, ivfflat | the vector ([`table::codec::vector`]) |
 //! | any other | none: the index exists only in the catalog, and a notice says so |
 
@@ -213,7 +213,7 @@ fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
         "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
         "spgist" if keys.iter().all(|key| key.column_type.pg_type.below_domains().is_text()) => IndexEntryKind::Values,
-        "hnsw" | "ivfflat" => IndexEntryKind::Vectors,
+        "hnsw" | "ivfflat" if types.all(pg::extensions::vector_index::has_graph) => IndexEntryKind::Vectors,
         _ => IndexEntryKind::None,
     }
 }
@@ -227,7 +227,8 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
     let mut types = index.keys.iter().map(|key| key.column_type.pg_type.oid());
     let has_range_or_path =
         types.any(|type_oid| pg::extents::is_range(type_oid) || pg::eval::class_terms::is_path(type_oid));
-    let is_useful = (has_range_or_path && matches!(create.method.as_str(), "gist" | "spgist"))
+    let has_cube = index.keys.iter().any(|key| pg::eval::class_terms::is_cube(key.column_type.pg_type.oid()));
+    let is_useful = ((has_range_or_path || has_cube) && matches!(create.method.as_str(), "gist" | "spgist"))
         || create
             .keys
             .iter()

@@ -16,8 +16,9 @@ use catalog::{
 use gateway::Gateway;
 use pg::{
     ObjectKind,
-    extensions::{CreateExtension, Extension, Statement},
+    extensions::{CreateExtension, Extension, Statement, pg_cron},
 };
+use proto::version::Feature;
 
 use crate::PendingDdl;
 
@@ -57,7 +58,7 @@ pub(crate) fn find_installed(catalog: &CatalogSnapshot, name: &str) -> SqlResult
     if name == LANGUAGE {
         return Err(SqlError::unsupported(format!("a change of the extension {LANGUAGE}")));
     }
-    let found = catalog.of_kind(pg::ObjectKind::Extension).find(|candidate| candidate.name == name).cloned();
+    let found = catalog.extension(name).cloned();
     let found = found.and_then(|object| Some((object, pg::extensions::named(name)?)));
     let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"));
     let (object, extension) = found.ok_or_else(missing)?;
@@ -85,6 +86,7 @@ fn target_schema(
 ) -> SqlResult<String> {
     let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
     match &create.schema {
+        _ if create.name == pg_cron::NAME => Ok(catalog::name::PG_CATALOG.to_owned()),
         Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
         Some(schema) => Ok(schema.clone()),
         None => session_snapshot
@@ -96,6 +98,39 @@ fn target_schema(
     }
 }
 
+/// Returns the statements of an extension's script that the cluster version allows.
+async fn allowed_statements(gateway: &Gateway, extension: &Extension) -> SqlResult<Vec<pg::ParsedStatement>> {
+    let allows_all = gateway.config().pd.cluster_version().await?.allows(Feature::SpatialAndSparseTypes);
+    Ok(if allows_all { extension.statements()? } else { extension.statements_before_version_4()? })
+}
+
+/// Installs the extension `required`, which that of `create` needs. Fails with 42704 without CASCADE.
+async fn create_required(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    (create, required): (&CreateExtension, &str),
+    session_snapshot: &pg::SessionSnapshot,
+) -> SqlResult<SqlError> {
+    if !create.cascade {
+        let message = format!("required extension \"{required}\" is not installed");
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+            .with_hint("Use CREATE EXTENSION ... CASCADE to install required extensions too."));
+    }
+    let first = CreateExtension { name: required.to_owned(), version: None, ..create.clone() };
+    create_boxed(gateway, pending, &first, session_snapshot).await?;
+    Ok(notice(SqlState::SUCCESS, format!("installing required extension \"{required}\"")))
+}
+
+/// Boxes [`create`], which is recursive.
+fn create_boxed<'a>(
+    gateway: &'a Gateway,
+    pending: &'a mut PendingDdl,
+    statement: &'a CreateExtension,
+    session_snapshot: &'a pg::SessionSnapshot,
+) -> futures::future::BoxFuture<'a, SqlResult<Vec<SqlError>>> {
+    Box::pin(create(gateway, pending, statement, session_snapshot))
+}
+
 async fn create(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -103,7 +138,7 @@ async fn create(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
-    if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|candidate| candidate.name == *name) {
+    if name == LANGUAGE || pending.catalog.extension(name).is_some() {
         let message = format!("extension \"{name}\" already exists");
         return match create.if_not_exists {
             true => Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]),
@@ -123,7 +158,11 @@ async fn create(
     if schema != PUBLIC_SCHEMA {
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }
-    let statements = extension.statements()?;
+    let mut notices = Vec::new();
+    if let Some(required) = extension.requires.filter(|required| pending.catalog.extension(required).is_none()) {
+        notices.push(create_required(gateway, pending, (create, required), session_snapshot).await?);
+    }
+    let statements = allowed_statements(gateway, extension).await?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
     let object = ObjectDescriptor {
         id,
@@ -143,7 +182,7 @@ async fn create(
     };
     add_members(pending, &object, id + 1, &statements, session_snapshot)?;
     pending.put_object(Arc::new(object));
-    Ok(Vec::new())
+    Ok(notices)
 }
 
 /// Runs ALTER EXTENSION … UPDATE: adds the members that the release which installed the extension did not have.
@@ -156,10 +195,10 @@ async fn update(
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = find_installed(&pending.catalog, name)?;
     check_version(extension, version)?;
+    let mut missing = allowed_statements(gateway, extension).await?;
     let members = pending.catalog.objects().filter(|member| member.extension == Some(object.id));
     let installed =
         BTreeSet::from_iter(members.filter_map(|member| Some(member_identity(member.statements.first()?).to_owned())));
-    let mut missing = extension.statements()?;
     missing.retain(|statement| !installed.contains(member_identity(statement.text())));
     if missing.is_empty() {
         let message = format!("version \"{}\" of extension \"{name}\" is already installed", extension.version);
@@ -186,11 +225,15 @@ fn add_members(
     statements: &[pg::ParsedStatement],
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<()> {
-    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
-        &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
-        &pending.catalog,
-    )?);
-    let session_snapshot = pg::SessionSnapshot { schemas: vec![extension.schema.clone()], ..session_snapshot.clone() };
+    if statements.is_empty() {
+        return Ok(());
+    }
+    let required = pg::extensions::named(&extension.name).and_then(|known| pending.catalog.extension(known.requires?));
+    let mut schemas = vec![extension.schema.clone()];
+    schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
+    let script = Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";");
+    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(&script, &pending.catalog)?);
+    let session_snapshot = pg::SessionSnapshot { schemas, ..session_snapshot.clone() };
     let mut created = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
         let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));

@@ -4,6 +4,7 @@ use super::CachedQuery;
 
 /// The session functions that change nothing, or nothing that outlives a rollback. `*` stands for any end of the name.
 const REPEATABLE_FUNCTIONS: &[&str] = &[
+    "cron_invoker",
     "current_*",
     "lo_*",
     "loread",

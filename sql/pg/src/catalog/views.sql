@@ -5,9 +5,9 @@ CREATE VIEW pg_available_extensions AS
     FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
 
 CREATE VIEW pg_available_extension_versions AS
-    SELECT a.name, a.default_version AS version, e.oid IS NOT NULL AS installed, true AS superuser, true AS trusted,
-           a.name <> 'plpgsql' AS relocatable, CASE a.name WHEN 'plpgsql' THEN 'pg_catalog'::name END AS schema,
-           NULL::name[] AS requires, a.comment
+    SELECT a.name, a.default_version AS version, e.oid IS NOT NULL AS installed, true AS superuser, a.name <> 'pg_cron' AS trusted,
+           a.name NOT IN ('plpgsql', 'pg_cron') AS relocatable, CASE WHEN a.name IN ('plpgsql', 'pg_cron') THEN 'pg_catalog'::name END AS schema,
+           CASE a.name WHEN 'earthdistance' THEN '{cube}'::name[] END AS requires, a.comment
     FROM pg_available_extensions() a LEFT JOIN pg_extension e ON e.extname = a.name;
 
 CREATE VIEW pg_timezone_names AS

@@ -1,9 +1,10 @@
-//! Index terms of the operator classes of `pg_trgm`, `btree_gist` and `ltree`. Pure logic, without I/O.
+//! Index terms of the operator classes of `pg_trgm`, `btree_gist`, `ltree` and `cube`. Pure logic, without I/O.
 //!
 //! | class | terms | operators |
 //! | --- | --- | --- |
 //! | trigrams | those of [`terms`], and the trigrams of `pg_trgm` | `LIKE` `ILIKE` `=` `%` `%>` `%>>` |
 //! | paths | the start of the path, with a dot at each end | `<@` `@>` `~` |
+//! | cubes | a point's first three coordinates | `<@` `@>` `&&` |
 //! | a scalar's | the start of the value's sort key | `=` |
 //!
 //! As with [`terms`], a search may return false positives, and the bytes of a term are part of the storage
@@ -20,7 +21,7 @@ use super::{has_stored_sort_key, stored_sort_key};
 use crate::{
     Runtime,
     collation::LetterRules,
-    extensions::{self, ltree, pg_trgm},
+    extensions::{self, cube, ltree, pg_trgm},
     values::{
         keys,
         terms::{self, TermQuery},
@@ -47,8 +48,10 @@ pub fn trigrams(value: &Value) -> Result<BTreeSet<Vec<u8>>> {
 const IS_ANCESTOR: &str = "is an ancestor of";
 const IS_DESCENDANT: &str = "is a descendant of";
 const MATCHES_PATTERN: &str = "matches the lquery";
+/// The name of the operators `&&`, `@>` and `<@` of `cube`, which all have the same search.
+pub const MEETS_CUBE: &str = "meets the cube";
 
-/// If the expression calls an operator of `pg_trgm` or `ltree` that an index can serve, returns the names of the
+/// If the expression calls an operator of an extension that an index can serve, returns the names of the
 /// operator and of its commutator, and the two operands.
 pub fn extension_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
@@ -61,6 +64,7 @@ pub fn extension_call(expr: &Expr) -> Option<([&'static str; 2], &Expr, &Expr)> 
         "strict_word_similarity_commutator_op" => ["%>>", "<<%"],
         "ltree_isparent" => [IS_ANCESTOR, IS_DESCENDANT],
         "ltree_risparent" => [IS_DESCENDANT, IS_ANCESTOR],
+        "cube_overlap" | "cube_contains" | "cube_contained" => [MEETS_CUBE; 2],
         "ltq_regex" | "ltq_rregex" => [MATCHES_PATTERN; 2],
         _ => return None,
     };
@@ -130,6 +134,22 @@ pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
     let ancestors =
         BTreeSet::from_iter((0..=labels.len().min(MAX_TERM_BYTES)).map(|count| path_term(&labels[..count])));
     Some(TermQuery::Any(ancestors.into_iter().map(TermQuery::Term).collect()))
+}
+
+/// Returns whether the type is `cube`, or a domain over it such as `earth`.
+pub fn is_cube(type_oid: u32) -> bool {
+    crate::catalog::types::install_types_for(type_oid);
+    extensions::base_type::find_through_domains(type_oid).is_some_and(|(_, base)| base.name == "cube")
+}
+
+/// Returns the terms of a `cube` value. NULL has none.
+pub fn cube_terms(value: &Value) -> Result<Vec<Vec<u8>>> {
+    value.as_str().map_or(Ok(Vec::new()), cube::index_terms)
+}
+
+/// Returns the search of an index for the operator [`MEETS_CUBE`]. Returns `None` if the index cannot help.
+pub fn search_cubes(operand: &Value) -> Option<TermQuery> {
+    cube::index_search(operand.as_str()?)
 }
 
 /// Returns whether [`scalar`] supports the type.

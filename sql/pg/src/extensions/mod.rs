@@ -15,10 +15,13 @@ pub(crate) mod base_type;
 mod btree_gin;
 mod btree_gist;
 mod citext;
+pub(crate) mod cube;
+mod earthdistance;
 mod fuzzystrmatch;
 mod hstore;
 pub(crate) mod ltree;
 pub(crate) mod object_names;
+pub mod pg_cron;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;
@@ -56,7 +59,11 @@ pub struct Extension {
     pub version: &'static str,
     /// The description that `\dx` shows.
     pub comment: &'static str,
+    /// The extension that must be installed first.
+    pub requires: Option<&'static str>,
     script: &'static str,
+    /// The rest of the script, which is left out until the cluster has version 4. ALTER EXTENSION … UPDATE adds it.
+    additions: &'static str,
     functions: &'static [(&'static str, NativeFunction)],
     distances: &'static [(&'static str, Distance)],
     types: &'static [BaseType],
@@ -69,13 +76,16 @@ pub struct Extension {
 }
 
 /// All available extensions, sorted by name.
-pub static ALL: [Extension; 12] = [
+pub static ALL: [Extension; 15] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
     citext::EXTENSION,
+    cube::EXTENSION,
+    earthdistance::EXTENSION,
     fuzzystrmatch::EXTENSION,
     hstore::EXTENSION,
     ltree::EXTENSION,
+    pg_cron::EXTENSION,
     pg_stat_statements::EXTENSION,
     pg_trgm::EXTENSION,
     pgcrypto::EXTENSION,
@@ -89,6 +99,11 @@ pub fn named(name: &str) -> Option<&'static Extension> {
     ALL.iter().find(|extension| extension.name == name)
 }
 
+/// Returns whether an extension has a base type of this name. Its other types are domains.
+pub fn is_base_type(name: &str) -> bool {
+    ALL.iter().flat_map(|extension| extension.types).any(|base| base.name == name)
+}
+
 /// Returns the `pg_am.oid` of an extension's index access method.
 pub fn access_method(name: &str) -> Option<u32> {
     ALL.iter().flat_map(|extension| extension.methods).find(|(candidate, _)| *candidate == name).map(|(_, oid)| *oid)
@@ -99,7 +114,9 @@ impl Extension {
         name: "",
         version: "",
         comment: "",
+        requires: None,
         script: "",
+        additions: "",
         functions: &[],
         distances: &[],
         types: &[],
@@ -109,6 +126,11 @@ impl Extension {
 
     /// Returns the parsed statements of the extension's installation script.
     pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
+        parse(&[self.script, self.additions].concat())
+    }
+
+    /// Returns those of the [`Extension::statements`] that a cluster below version 4 can run.
+    pub fn statements_before_version_4(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
     }
 }
@@ -176,6 +198,8 @@ pub struct CreateExtension {
     pub schema: Option<String>,
     /// The requested version, if the statement names one.
     pub version: Option<String>,
+    /// True if CASCADE was given, which installs a required extension too.
+    pub cascade: bool,
 }
 
 fn option_text(option: &DefElem) -> Option<String> {
@@ -203,6 +227,9 @@ impl Statement {
                 if_not_exists: create.if_not_exists,
                 schema: find_option_text(&create.options, "schema"),
                 version: find_option_text(&create.options, "new_version"),
+                cascade: create.options.iter().flatten().any(
+                    |option| matches!(option, Node::DefElem(option) if option.defname.as_deref() == Some("cascade")),
+                ),
             }),
             Node::AlterExtensionStmt(alter) => {
                 let AlterExtensionStmt { extname, options } = &**alter;
@@ -416,12 +443,14 @@ mod tests {
     #[test]
     fn scripts_name_the_functions_that_there_are() {
         // Give each extension its own range of object ids, because the oids of their types stay registered for the
-        // whole process. Skip `pg_stat_statements`, whose view needs a running cluster.
-        for (first, extension) in
-            (1000..).step_by(200).zip(ALL.iter().filter(|candidate| candidate.name != "pg_stat_statements"))
+        // whole process. Skip `pg_stat_statements`, whose view needs a running cluster, and `pg_cron`.
+        for (first, extension) in (1000..)
+            .step_by(200)
+            .zip(ALL.iter().filter(|candidate| !["pg_stat_statements", "pg_cron"].contains(&candidate.name)))
         {
             let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
-            for (id, parsed) in (first..).zip(extension.statements().unwrap()) {
+            let scripts = extension.requires.and_then(named).into_iter().chain([extension]);
+            for (id, parsed) in (first..).zip(scripts.flat_map(|script| script.statements().unwrap())) {
                 let defined = names.define(&parsed, id, &SessionSnapshot::default());
                 let defined = defined.unwrap_or_else(|error| panic!("{}: {error}", parsed.text()));
                 assert!(defined.made.is_some(), "{}", parsed.text());
@@ -449,6 +478,7 @@ mod tests {
             if_not_exists: true,
             schema: Some("s".into()),
             version: Some("1.1".into()),
+            cascade: false,
         };
         let text = "create extension if not exists \"uuid-ossp\" with schema s version '1.1'";
         assert_eq!(read(text), Some(Statement::Create(create)));

@@ -1,7 +1,9 @@
 //! `vector`: pgvector's types `vector` and `halfvec`, which are lists of single-precision and half-precision numbers,
-//! and their functions. Both types share each function's implementation. `sparsevec` is not supported.
+//! and their functions. Both types share each function's implementation. [`sparse`] has `sparsevec`.
 //!
 //! [`super::vector_index`] has the indexes and their settings.
+
+pub(super) mod sparse;
 
 use half::f16;
 use rupg_common::{Error, Result, SqlState};
@@ -49,19 +51,16 @@ pub(super) const EXTENSION: Extension = Extension {
     version: "0.8.1",
     comment: "vector data type and ivfflat and hnsw access methods",
     script: include_str!("vector.sql"),
-    types: &[vector_type!(Single), vector_type!(Half)],
+    additions: include_str!("vector/sparse.sql"),
+    requires: None,
+    types: &[vector_type!(Single), vector_type!(Half), sparse::TYPE],
     distances: &[
         ("l2_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b) * (a - b)).sqrt())),
         ("vector_l2_squared_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b) * (a - b)))),
         ("l1_distance", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| (a - b).abs()))),
         ("inner_product", |left, right| Ok(sum(&decode_operands(left, right)?, |a, b| a * b))),
         ("vector_negative_inner_product", |left, right| Ok(-sum(&decode_operands(left, right)?, |a, b| a * b))),
-        ("cosine_distance", |left, right| {
-            let (left, right) = decode_operands(left, right)?;
-            let add = |[ab, aa, bb]: [f32; 3], (a, b): (&f32, &f32)| [ab + a * b, aa + a * a, bb + b * b];
-            let [product, left, right] = left.iter().zip(&right).fold([0.0; 3], add).map(f64::from);
-            Ok(1.0 - (product / (left * right).sqrt()).clamp(-1.0, 1.0))
-        }),
+        ("cosine_distance", |left, right| Ok(cosine_distance(&decode_operands(left, right)?))),
     ],
     functions: &[
         ("vector_dims", |_, given| Ok(Value::Int4(elements(given, 0)?.len() as i32))),
@@ -91,6 +90,14 @@ pub(super) const EXTENSION: Extension = Extension {
         }),
         ("hamming_distance", |_, given| hamming(&bits_argument(given, 0), &bits_argument(given, 1)).map(Value::Float8)),
         ("jaccard_distance", |_, given| jaccard(&bits_argument(given, 0), &bits_argument(given, 1)).map(Value::Float8)),
+        ("sparsevec_l2_distance", |_, given| Ok(Value::Float8(sparse_sum(given, |a, b| (a - b) * (a - b))?.sqrt()))),
+        ("sparsevec_l2_squared_distance", |_, given| sparse_sum(given, |a, b| (a - b) * (a - b)).map(Value::Float8)),
+        ("sparsevec_l1_distance", |_, given| sparse_sum(given, |a, b| (a - b).abs()).map(Value::Float8)),
+        ("sparsevec_inner_product", |_, given| sparse_sum(given, |a, b| a * b).map(Value::Float8)),
+        ("sparsevec_negative_inner_product", |_, given| Ok(Value::Float8(-sparse_sum(given, |a, b| a * b)?))),
+        ("sparsevec_cosine_distance", |_, given| Ok(Value::Float8(cosine_distance(&sparse::operands(given)?)))),
+        ("sparsevec_l2_norm", |_, given| sparse::norm(given)),
+        ("sparsevec_l2_normalize", |_, given| sparse::normalize(given)),
         ("vector_accum", accumulate),
         ("vector_avg", |call, given| match read_avg_state(given).split_first() {
             Some((count, sums)) if *count > 0.0 => result_value(call, sums.iter().map(|sum| (sum / count) as f32)),
@@ -266,18 +273,7 @@ impl Precision {
     }
 
     fn cast_array(self, argument: &Value) -> Result<Value> {
-        let Value::Array(array) = argument else { return Ok(Value::Null) };
-        if array.dims.len() > 1 {
-            return Err(data_error("array must be 1-D"));
-        }
-        let element = |element: &Option<Value>| match element {
-            Some(Value::Int4(number)) => Ok(*number as f32),
-            Some(Value::Float4(number)) => Ok(*number),
-            Some(Value::Float8(number)) => Ok(*number as f32),
-            Some(Value::Numeric(number)) => Ok(number.to_f64() as f32),
-            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
-        };
-        self.output(&array.values.iter().map(element).collect::<Result<Vec<_>>>()?).map(Value::Text)
+        self.output(&array_elements(argument)?).map(Value::Text)
     }
 
     fn make_pair(self, left: Vec<f32>, right: Vec<f32>) -> Result<VectorPair> {
@@ -296,29 +292,33 @@ impl Precision {
 /// Two vectors with the same number of dimensions.
 type VectorPair = (Vec<f32>, Vec<f32>);
 
-/// Returns whether both types are `vector` or `halfvec`. A cast between them parses the value's text.
-pub(super) fn are_vector_types(from: u32, to: u32) -> bool {
-    Precision::of_type(from).is_some() && Precision::of_type(to).is_some()
+/// Converts an array of numbers. Fails with 22000 if it has several dimensions, and with 22004 if it has a NULL.
+fn array_elements(argument: &Value) -> Result<Vec<f32>> {
+    let Value::Array(array) = argument else { return Ok(Vec::new()) };
+    if array.dims.len() > 1 {
+        return Err(data_error("array must be 1-D"));
+    }
+    let element = |element: &Option<Value>| match element {
+        Some(Value::Int4(number)) => Ok(*number as f32),
+        Some(Value::Float4(number)) => Ok(*number),
+        Some(Value::Float8(number)) => Ok(*number as f32),
+        Some(Value::Numeric(number)) => Ok(number.to_f64() as f32),
+        _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array must not contain nulls")),
+    };
+    array.values.iter().map(element).collect()
 }
 
-/// If `error` is about a type of pgvector that FlareDB lacks, returns its name as a missing feature.
-pub(crate) fn missing_type(error: &Error) -> Option<&'static str> {
-    (error.message() == "type \"sparsevec\" does not exist").then_some("the type sparsevec")
+/// Returns whether both types are `vector`, `halfvec` or `sparsevec`, which all have casts to each other.
+pub(super) fn are_vector_types(from: u32, to: u32) -> bool {
+    [from, to].into_iter().all(|type_oid| Precision::of_type(type_oid).is_some() || sparse::is_sparse(type_oid))
 }
 
 /// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
 pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
-    let names = |precision: Precision| {
-        error.message().split([' ', '.', '(', ')', ',']).any(|word| word == precision.type_name())
-    };
-    // An error without a position comes from the input of `regtype`, by which clients look for optional types.
-    if error.position().is_some()
-        && let Some(missing) = missing_type(error)
-    {
-        return Some(missing);
-    }
+    let names = |name: &&str| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == *name);
     let is_mismatch = [SqlState::UNDEFINED_FUNCTION, SqlState::CANNOT_COERCE].contains(&error.state());
-    (is_mismatch && names(Single) && names(Half)).then_some("an implicit cast from vector to halfvec in this place")
+    let is_mixed = [Single.type_name(), Half.type_name(), sparse::TYPE.name].into_iter().filter(names).count() > 1;
+    (is_mismatch && is_mixed).then_some("an implicit cast between vector types in this place")
 }
 
 /// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.
@@ -360,6 +360,16 @@ fn decode_operands(left: &[u8], right: &[u8]) -> Result<VectorPair> {
 /// Sums `term` over the dimensions in single precision (`real`), as pgvector does.
 fn sum((left, right): &VectorPair, term: impl Fn(f32, f32) -> f32) -> f64 {
     f64::from(left.iter().zip(right).fold(0.0, |sum, (a, b)| sum + term(*a, *b)))
+}
+
+fn sparse_sum(arguments: &[Value], term: fn(f32, f32) -> f32) -> Result<f64> {
+    Ok(sum(&sparse::operands(arguments)?, term))
+}
+
+fn cosine_distance((left, right): &VectorPair) -> f64 {
+    let add = |[ab, aa, bb]: [f32; 3], (a, b): (&f32, &f32)| [ab + a * b, aa + a * a, bb + b * b];
+    let [product, left, right] = left.iter().zip(right).fold([0.0; 3], add).map(f64::from);
+    1.0 - (product / (left * right).sqrt()).clamp(-1.0, 1.0)
 }
 
 fn norm(elements: &[f32]) -> f64 {

@@ -108,6 +108,12 @@ impl Metric {
     }
 }
 
+/// Returns whether a graph can index the type. It cannot index `sparsevec`, because it stores every dimension.
+pub fn has_graph(type_oid: u32) -> bool {
+    crate::catalog::types::install_types_for(type_oid);
+    !vector::sparse::is_sparse(type_oid)
+}
+
 /// What CREATE INDEX says about a vector index.
 #[derive(Clone, Copy)]
 pub struct VectorIndexClauses<'a> {

@@ -278,6 +278,7 @@ pub(crate) fn array_match_function(call: &Func) -> Option<u32> {
 /// trailing `*` matches any suffix.
 pub const SESSIONS: &[&str] = &[
     "col_description",
+    "cron_invoker",
     "current_query",
     "current_setting",
     "format_type",

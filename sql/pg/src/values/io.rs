@@ -25,10 +25,7 @@ pub fn named(text: &str, session_snapshot: &SessionSnapshot) -> Result<(u32, i32
 
 /// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
 pub fn named_among(text: &str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
-    let (oid, type_mod) =
-        rupg_analyze::parse_type(text, &Runtime::for_analysis(session_snapshot, names))?.map_err(|error| {
-            crate::extensions::vector::missing_type(&error).map_or(error, crate::parse::parsed::not_yet)
-        })?;
+    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::for_analysis(session_snapshot, names))??;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }

@@ -126,6 +126,7 @@ impl<'a> ScanPlanner<'a> {
             TermKind::Spatial => spatial_terms::serves(index.keys[key].ty, operator, operand.ty),
             TermKind::Ranges => pg::extents::serves(operator),
             TermKind::Trigrams => pg::eval::class_terms::serves_trigrams(operator),
+            TermKind::Cube => operator == pg::eval::class_terms::MEETS_CUBE,
             TermKind::Path => pg::eval::class_terms::serves_paths(operator),
             TermKind::Scalar => matches!(predicate.test, Test::Compare(Strategy::Equal, _)),
         })?;

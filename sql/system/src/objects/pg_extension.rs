@@ -7,6 +7,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, oid, text, truth},
 };
+use pg::extensions::pg_cron;
 
 use super::user_objects;
 
@@ -30,6 +31,16 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("extrelocatable", truth(true)),
             ("extversion", text(version)),
         ]);
+        if extension.name == pg_cron::NAME {
+            let dumped =
+                snapshot.cron_members().into_iter().filter(|(_, name)| pg_cron::DUMPED_RELATIONS.contains(name));
+            let relations = Vec::from_iter(dumped.map(|(id, _)| oids::of(id).to_string()));
+            rows.amend(&[
+                ("extrelocatable", truth(false)),
+                ("extconfig", text(format!("{{{}}}", relations.join(",")))),
+                ("extcondition", text(format!("{{{}}}", vec!["\"\""; relations.len()].join(",")))),
+            ]);
+        }
     }
     Ok(rows)
 }

@@ -181,6 +181,8 @@ pub enum TermKind {
     Trigrams,
     /// The only term is the start of an `ltree` ([`pg::eval::class_terms`]).
     Path,
+    /// The terms are coordinates of a `cube` ([`pg::eval::class_terms`]).
+    Cube,
     /// The only term is derived from the whole value ([`pg::eval::class_terms`]).
     Scalar,
 }
@@ -202,6 +204,7 @@ impl TermKind {
                 pg::oid::TEXT | pg::oid::VARCHAR => scalar,
                 _ if index.method() == "hash" => scalar,
                 _ if pg::extents::is_range(type_oid) => Some(TermKind::Ranges),
+                _ if pg::eval::class_terms::is_cube(type_oid) => Some(TermKind::Cube),
                 _ if pg::eval::class_terms::is_path(type_oid) => Some(TermKind::Path),
                 _ => TermKind::for_entry_kind(IndexEntryKind::SpatialTerms, type_oid).or(scalar),
             }
@@ -312,6 +315,7 @@ impl IndexExpressions {
                 TermKind::Spatial => pg::spatial_terms::of(&value),
                 TermKind::Ranges => pg::extents::terms(key.gives().pg_type.oid(), &value),
                 TermKind::Trigrams => pg::eval::class_terms::trigrams(&value)?,
+                TermKind::Cube => pg::eval::class_terms::cube_terms(&value)?.into_iter().collect(),
                 TermKind::Path => pg::eval::class_terms::path(&value).into_iter().collect(),
                 TermKind::Scalar => {
                     pg::eval::class_terms::scalar(key.gives().pg_type.oid(), &value)?.into_iter().collect()

@@ -18,6 +18,7 @@ const PURE: &[&str] = &[
     "kv/src/feed/",
     "kv/src/graphs/",
     "sql/hnsw/src/",
+    "sql/cron/src/plan.rs",
     "kv/src/row_cache/",
     "kv/src/sorted_run.rs",
     "kv/src/packed.rs",

@@ -35,7 +35,7 @@ const MATCHES: [(&str, &str); 8] = [
     ("!~~*", "texticnlike"),
 ];
 /// The source type, the target type, `castcontext` and the function of each cast. A binary cast has no function.
-const CASTS: [(&str, &str, u8, &str); 25] = [
+const CASTS: [(&str, &str, u8, &str); 34] = [
     ("citext", "text", b'i', ""),
     ("citext", "varchar", b'i', ""),
     ("citext", "bpchar", b'a', ""),
@@ -61,6 +61,15 @@ const CASTS: [(&str, &str, u8, &str); 25] = [
     ("_float4", "halfvec", b'a', "array_to_halfvec"),
     ("_float8", "halfvec", b'a', "array_to_halfvec"),
     ("_numeric", "halfvec", b'a', "array_to_halfvec"),
+    ("sparsevec", "sparsevec", b'i', "sparsevec"),
+    ("sparsevec", "vector", b'a', "sparsevec_to_vector"),
+    ("sparsevec", "halfvec", b'a', "sparsevec_to_halfvec"),
+    ("vector", "sparsevec", b'i', "vector_to_sparsevec"),
+    ("halfvec", "sparsevec", b'i', "halfvec_to_sparsevec"),
+    ("_int4", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_float4", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_float8", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_numeric", "sparsevec", b'a', "array_to_sparsevec"),
 ];
 
 /// An operator of an extension's type.
@@ -160,14 +169,16 @@ pub(crate) fn operators(catalog: &Catalog) -> Vec<TypeOperator> {
 pub(crate) fn casts(catalog: &Catalog) -> Vec<TypeCast> {
     let function_oid = |name: &str| installed_types(catalog).find(|row| row.name == name).map(|row| row.oid);
     let any = |name: &str| function_oid(name).or_else(|| builtin::type_by_name(PG_CATALOG, name).map(|row| row.oid));
-    let cast = |(number, (source, target, context, name)): (u32, (&str, &str, u8, &str))| {
-        let (oid, source, target) =
-            (function_oid(source).or_else(|| function_oid(target))? + number, any(source)?, any(target)?);
+    let mut next_oids = std::collections::BTreeMap::<u32, u32>::new();
+    let cast = |(source, target, context, name): (&str, &str, u8, &str)| {
+        let (owner, source, target) =
+            (function_oid(source).or_else(|| function_oid(target))?, any(source)?, any(target)?);
+        let oid = *next_oids.entry(owner).and_modify(|oid| *oid += 1).or_insert(owner + FIRST_CAST);
         let mut candidates =
             catalog.functions().filter(|function| function.name == name && function.argtypes.first() == Some(&source));
         let found = candidates.find(|candidate| candidate.argtypes.len() != 2).map(|candidate| candidate.oid);
         let method = if name.is_empty() { b'b' } else { found.map_or(b'i', |_| b'f') };
         Some(TypeCast { oids: [oid, source, target, found.unwrap_or(0)], letters: [context, method] })
     };
-    (FIRST_CAST..).zip(CASTS).filter_map(cast).collect()
+    CASTS.into_iter().filter_map(cast).collect()
 }

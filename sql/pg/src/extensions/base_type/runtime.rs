@@ -136,7 +136,10 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (from, value, type_mod) = (argument_type(call, 0), value_at(arguments, 0), int_argument(arguments, 1));
     match (declared_cast(from, call.ret), &value) {
         (Some((_, cast)), _) => forms::check_typmod(call.ret, cast(&value)?, type_mod),
-        (None, Value::Text(text)) if from != call.ret => forms::input(call.ret, text, type_mod, call.session),
+        (None, Value::Text(text)) if from != call.ret => {
+            let converted = crate::extensions::vector::sparse::cast(from, call.ret, text).transpose()?;
+            forms::input(call.ret, converted.as_deref().unwrap_or(text), type_mod, call.session)
+        }
         (None, _) => forms::check_typmod(call.ret, value, type_mod),
     }
 }

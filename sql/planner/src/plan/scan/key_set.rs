@@ -157,6 +157,7 @@ impl TermSearch {
             TermKind::Spatial => spatial_terms::search(self.operator, operand),
             TermKind::Ranges => pg::extents::search(self.key_type, self.operator, operand),
             TermKind::Trigrams => pg::eval::class_terms::search_trigrams(self.operator, operand, runtime),
+            TermKind::Cube => pg::eval::class_terms::search_cubes(operand),
             TermKind::Path => pg::eval::class_terms::search_paths(self.operator, operand),
             TermKind::Scalar => pg::eval::class_terms::scalar(self.key_type, operand).ok()?.map(TermQuery::Term),
         }

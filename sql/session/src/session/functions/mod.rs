@@ -73,6 +73,7 @@ impl Session {
                 self.backend.pending.lock().notify(argument(0), argument(1))?;
                 Ok(void())
             }
+            "cron_invoker" => Ok(Datum::text(self.snapshot().roles().name_of(self.settings.invoker()))),
             "set_config" => set_config(&mut self.settings_editor(), arguments),
             "pg_stat_reset_subscription_stats" => {
                 Box::pin(reset_subscription_statistics(&self.view(), arguments.first())).await.map(|()| void())

@@ -30,7 +30,7 @@ impl SqlNode {
     }
 
     /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
-    pub(crate) fn superuser_session(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
+    pub fn superuser_session(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
         let catalog = self.gateway.leased_catalog()?;
         let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();

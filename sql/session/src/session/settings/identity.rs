@@ -93,6 +93,15 @@ impl SessionView<'_> {
     }
 }
 
+impl Settings {
+    /// Returns the oid of the role that has called the innermost running SECURITY DEFINER function.
+    pub(crate) fn invoker(&self) -> u32 {
+        let SessionIdentity { session_user, role } = self.identity();
+        let mut definers = self.frames.iter().rev().filter_map(|frame| frame.definer.as_ref());
+        definers.nth(1).map(|(oid, _)| *oid).or(role).unwrap_or(session_user)
+    }
+}
+
 impl SettingsEditor<'_> {
     /// Applies a function's SET clauses (`name=value`) and its SECURITY DEFINER user, if any. Returns the depth to pass
     /// to [`Settings::leave_frames`], which undoes them.

@@ -201,6 +201,13 @@ const ROWS: &[SettingDefinition] = &[
     define("log_statement", "none", SettingKind::OneOf(&["none", "ddl", "mod", "all"]), false),
     define(TRACE_SAMPLE_RATE, "0", SettingKind::Fraction, false),
     define(replication::slots::KEEP_TIME, replication::slots::DEFAULT_KEEP_TIME, SettingKind::Fixed, false),
+    system::define_cron(pg::extensions::pg_cron::DATABASE_NAME),
+    system::define_cron(pg::extensions::pg_cron::ENABLE_SUPERUSER_JOBS),
+    system::define_cron(pg::extensions::pg_cron::LAUNCH_ACTIVE_JOBS),
+    system::define_cron(pg::extensions::pg_cron::LOG_RUN),
+    system::define_cron(pg::extensions::pg_cron::LOG_STATEMENT),
+    system::define_cron(pg::extensions::pg_cron::MAX_RUNNING_JOBS),
+    system::define_cron(pg::extensions::pg_cron::TIME_ZONE),
 ];
 
 /// The settings in [`ROWS`] that are accepted but have no effect. The module `ignored_settings` lists more of them.

@@ -7,6 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     snapshot::placement,
 };
+use pg::extensions::pg_cron;
 use proto::version::Feature;
 use replication::slots::KEEP_TIME;
 
@@ -16,12 +17,28 @@ use super::{
 };
 use crate::session::functions::is_transaction_mode;
 
+/// Defines a setting of `pg_cron`, which no session can change.
+pub(super) const fn define_cron(setting: pg_cron::Setting) -> SettingDefinition {
+    super::define(setting.name, setting.default, SettingKind::Fixed, false)
+}
+
+/// Returns the kind of values that ALTER SYSTEM takes for a setting of `pg_cron`; `None` for any other setting.
+fn cron_kind(name: &str) -> Option<SettingKind> {
+    Some(match name.strip_prefix("cron.")? {
+        "database_name" => SettingKind::Free,
+        "timezone" => SettingKind::TimeZone,
+        "max_running_jobs" => SettingKind::Integer(0, 1000),
+        _ => super::BOOL,
+    })
+}
+
 impl SettingDefinition {
     /// Returns whether ALTER SYSTEM can change the setting. It cannot change those that are read-only or have no effect,
     /// nor those that belong to one transaction or to one client's byte stream.
     fn is_system_wide(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || self.name == KEEP_TIME;
+            || self.name == KEEP_TIME
+            || cron_kind(self.name).is_some();
         is_settable && !IGNORED.contains(&self.name) && !is_transaction_mode(self.name)
     }
 }
@@ -49,6 +66,9 @@ impl SystemAssignment {
         };
         let checked = |value: &str| match row.name {
             KEEP_TIME => duration_or_off(row.name, value),
+            name if let Some(kind) = cron_kind(name) => {
+                Settings::default().canonical_value(&super::define(name, row.default, kind, false), value)
+            }
             _ => Settings::default().canonical_value(row, value),
         };
         Ok(SystemAssignment { name: row.name, value: value.map(checked).transpose()? })
@@ -57,7 +77,7 @@ impl SystemAssignment {
     /// Returns the feature that the cluster version must allow, because older builds would ignore the value.
     pub fn feature(&self) -> Option<Feature> {
         let is_new = self.value.is_some() && !log_settings::NAMES.contains(&self.name);
-        is_new.then_some(Feature::SystemDefaults)
+        is_new.then_some(if cron_kind(self.name).is_some() { Feature::CronJobs } else { Feature::SystemDefaults })
     }
 }
 

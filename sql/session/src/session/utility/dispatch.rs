@@ -13,7 +13,7 @@ use pg::{
 use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, parse_one, split_points};
 
 use super::{
-    ClassifiedStatement, UtilityStatement, ddl::WithText, into_arc, load::LoadStatement,
+    ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::WithText, into_arc, load::LoadStatement,
     materialized::CreateMaterializedView, two_phase::PrepareTransaction,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
@@ -80,6 +80,7 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
 fn classify_definition(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let utility = Utility::of(parsed, database).map_err(|error| SqlError::located(error, sql))?;
     Ok(ClassifiedStatement::Utility(match utility {
+        Some(Utility::Define(_)) if CreatePgCron::matches(parsed) => into_arc(CreatePgCron(sql.to_owned())),
         Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
         Some(Utility::CreateTableAs(create)) => {
             return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));

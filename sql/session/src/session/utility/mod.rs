@@ -4,6 +4,7 @@
 mod access;
 pub(super) mod command;
 pub(super) mod control;
+mod cron;
 mod database;
 mod database_copy;
 mod ddl;

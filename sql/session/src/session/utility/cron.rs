@@ -1,0 +1,64 @@
+//! CREATE EXTENSION pg_cron, whose members are made by ordinary statements; see [`pg::extensions::pg_cron`].
+
+use catalog::{
+    CatalogSnapshot,
+    access::denied,
+    error::{SqlError, SqlResult, SqlState},
+};
+use futures::future::BoxFuture;
+use pg::{
+    ParsedStatement,
+    extensions::{Statement, pg_cron},
+};
+
+use super::{UtilityStatement, command::SchemaStatement};
+use crate::session::{Session, protocol::portal::RunningStatement};
+
+const TAG: &str = "CREATE EXTENSION";
+
+/// The text of a CREATE EXTENSION statement for `pg_cron`.
+#[derive(Debug)]
+pub(super) struct CreatePgCron(pub String);
+
+impl CreatePgCron {
+    pub(super) fn matches(parsed: &ParsedStatement) -> bool {
+        matches!(Statement::of(parsed), Ok(Some(Statement::Create(create))) if create.name == pg_cron::NAME)
+    }
+}
+
+/// Fails with 42501 unless the user is a superuser, and with P0001 unless `database` is that of `cron.database_name`.
+fn check_allowed(catalog: &CatalogSnapshot, database: &str) -> SqlResult<()> {
+    if !catalog.is_superuser() {
+        return Err(denied("permission denied to create extension \"pg_cron\"")
+            .with_hint("Must be superuser to create this extension."));
+    }
+    match pg_cron::DATABASE_NAME.value(&catalog.roles().system_settings) {
+        name if name == database => Ok(()),
+        name => Err(SqlError::new(SqlState("P0001"), format!("can only create extension in database {name}"))
+            .with_hint("Choose another database with ALTER SYSTEM SET cron.database_name.")),
+    }
+}
+
+impl UtilityStatement for CreatePgCron {
+    fn has_steps(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            session.open_transaction(false)?;
+            let mut definitions = Vec::new();
+            if session.snapshot().extension(pg_cron::NAME).is_none() {
+                check_allowed(&session.snapshot(), &session.backend.database.name)?;
+                definitions = pg_cron::definitions()?;
+            }
+            session.run_schema_change(SchemaStatement::Define(&self.0, TAG), false).await?;
+            for definition in definitions {
+                Box::pin(session.run_utility(&definition)).await?;
+            }
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::completed(TAG))
+        })
+    }
+}
