@@ -213,6 +213,10 @@ impl Server {
             tracing::info!(%error, "the catalog cannot be loaded yet");
             SystemClock.sleep(GATEWAY_AGAIN_AFTER).await;
         }
+        let pd = Arc::clone(&gateway.config().pd);
+        pg::dialect::follow_postgres15_until(move || {
+            pd.known_cluster_version().targets(proto::version::Feature::Postgres18)
+        });
         for attempts_left in (0..UPGRADE_ATTEMPTS).rev() {
             let Err(error) = ddl::upgrade::upgrade_definitions(&gateway).await else { break };
             tracing::error!(%error, attempts_left, "the stored definitions cannot be upgraded");

@@ -78,7 +78,12 @@ pub async fn restore_database(
         response.map(|response| response.map(|responses| (requests, responses)))
     });
     let (mut requests, mut responses) = opening.await?;
-    send(&mut requests, Step::Names(Names { database: database.to_owned(), new_name: new_name.to_owned() })).await;
+    let names = Names {
+        database: database.to_owned(),
+        new_name: new_name.to_owned(),
+        cluster_version: point.cluster_version(),
+    };
+    send(&mut requests, Step::Names(names)).await;
     loop {
         let response = responses.message().await.map_err(|status| restore_error(status, new_name))?;
         match response

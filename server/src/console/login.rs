@@ -178,7 +178,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     let sql_node = sql_node(server)?;
     let gateway = sql_node.gateway();
     let proof = gateway.proof(&login_request(&user, &database, peer)).await?;
-    if proof != RequiredCredential::None {
+    if !matches!(proof, RequiredCredential::None | RequiredCredential::Certificate) {
         check_password(server, peer, &user, password, proof.clone()).await?;
     }
     // Opening a session checks LOGIN, CONNECT and the connection limits.
@@ -205,7 +205,7 @@ async fn check_password(
     // Move the semaphore permit into the hashing thread, because that thread keeps running if the client disconnects.
     let name = user.to_owned();
     let check = move || match required {
-        RequiredCredential::None => true,
+        RequiredCredential::None | RequiredCredential::Certificate => true,
         RequiredCredential::Password(verifier) => matches_verifier(&password, &verifier),
         RequiredCredential::Md5Password(hash) => hash.matches(&password, &name),
     };

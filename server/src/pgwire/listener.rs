@@ -343,12 +343,12 @@ impl SqlListener {
                 // On 57P03, libpq tries the next host of its list.
                 gateway.check_connected()?;
             }
-            login::authenticate(gateway, &self.login_throttle, &hello, wire, caller).await?;
-            Ok::<_, StartupFailure>((hello, sql_node))
+            let system_user = login::authenticate(gateway, &self.login_throttle, &hello, wire, caller).await?;
+            Ok::<_, StartupFailure>((hello, sql_node, system_user))
         });
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
-        let (hello, sql_node) = identified.map_err(|_| startup_timeout_error())??;
+        let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
         let _slot =
             self.session_permits.try_acquire().map_err(|_| too_many_connections(self.config.max_connections))?;
         if self.session_permits.available_permits() < self.config.reserved_connections
@@ -357,7 +357,7 @@ impl SqlListener {
             let message = "remaining connection slots are reserved for non-replication superuser connections";
             return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
         }
-        let session = startup::welcome(sql_node, hello, wire, caller.permit.address)?;
+        let session = startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)?;
         let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
         session.log().connection(&caller.permit.address.to_string(), transport);
         caller.permit.leave();

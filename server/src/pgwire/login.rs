@@ -59,19 +59,21 @@ fn scram_secret(verifier: Verifier) -> ScramSecret {
     ScramSecret::Verifier { salt, iterations, stored_key, server_key }
 }
 
-/// Authenticates the client. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01 on a protocol violation.
+/// Authenticates the client, and returns its SYSTEM_USER. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01
+/// on a protocol violation.
 pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
     throttle: &Mutex<Throttle>,
     hello: &Startup,
     wire: &mut MessageStream<S>,
     caller: &Caller,
-) -> Result<(), StartupFailure> {
+) -> Result<Option<String>, StartupFailure> {
     let (user, database, address) = (startup::user(hello)?, startup::database(hello)?, caller.permit.address.ip());
     let applicant =
         LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
     let verifier = match gateway.proof(&applicant).await? {
-        RequiredCredential::None => return Ok(()),
+        RequiredCredential::None => return Ok(None),
+        RequiredCredential::Certificate => return Ok(Some(format!("cert:CN={user}"))),
         RequiredCredential::Password(verifier) => verifier,
         RequiredCredential::Md5Password(hash) => {
             let salt = uuid::Uuid::new_v4().as_bytes()[..4].to_vec();
@@ -82,7 +84,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
                 .map_err(|_| protocol_violation("malformed password message"))?;
             let is_right = hash.accepts(&salt, &answer.password);
             throttle_attempt(throttle, address, user, is_right).await?;
-            return if is_right { Ok(()) } else { Err(wrong_password(user)) };
+            return if is_right { Ok(Some(format!("md5:{user}"))) } else { Err(wrong_password(user)) };
         }
     };
     let scram = caller.tls.clone().unwrap_or_default();
@@ -107,7 +109,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
         other => malformed_message_error(other),
     })?;
     wire.say().message(Authentication::SASLFinal(signature.into()));
-    Ok(())
+    Ok(Some(format!("scram-sha-256:{user}")))
 }
 
 /// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.

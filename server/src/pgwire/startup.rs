@@ -149,6 +149,7 @@ pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
 pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     sql_node: &Arc<SqlNode>,
     hello: Startup,
+    system_user: Option<String>,
     wire: &mut MessageStream<S>,
     address: SocketAddr,
 ) -> Result<Session, SqlError> {
@@ -163,6 +164,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
         client_address: address.to_string(),
         is_replication,
         is_subscription_worker: false,
+        system_user,
     };
     let mut session = sql_node.connect(startup)?;
     let secret = generate_cancel_key(hello.protocol_number_minor);

@@ -271,6 +271,11 @@ impl Admin for Services {
         )
     }
     async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> RpcResult<ClusterVersion> {
+        let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
+        let (gateway, postgres18) = (self.gateway()?, proto::version::Feature::Postgres18);
+        if pg::dialect::is_postgres15() && server.settings.build.max_version >= postgres18.since() {
+            ddl::upgrade::prepare_for_postgres18(gateway).await.map_err(sql_status)?;
+        }
         Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(pd_error_status)?))
     }
     async fn diagnose(&self, _: Request<DiagnoseRequest>) -> RpcResult<DiagnoseResponse> {

@@ -34,6 +34,8 @@ pub enum View {
     NamespaceGrants,
     /// `flaredb.subscriptions`: the progress and the errors of the database's subscriptions.
     Subscriptions,
+    /// `flaredb.upgrade_check`: the definitions of the database whose meaning changes when the upgrade is finalized.
+    UpgradeCheck,
     /// `pg_locks`: the locks that sessions hold or wait for.
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
@@ -66,6 +68,7 @@ impl View {
             (FLAREDB, "transactions") => View::Transactions,
             (FLAREDB, "statements") => View::Statements,
             (FLAREDB, "subscriptions") => View::Subscriptions,
+            (FLAREDB, "upgrade_check") => View::UpgradeCheck,
             (FLAREDB, "jobs") => View::Jobs,
             (FLAREDB, "namespace_grants") => View::NamespaceGrants,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
@@ -127,6 +130,7 @@ impl View {
             View::Statements => STATEMENTS,
             View::Subscriptions => SUBSCRIPTIONS,
             View::Jobs => JOBS,
+            View::UpgradeCheck => &[("object", Text), ("change", Text), ("blocks_upgrade", Bool)],
             View::NamespaceGrants => {
                 &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
             }

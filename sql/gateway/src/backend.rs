@@ -105,6 +105,7 @@ struct ClientConnection {
     address: String,
     is_replication: bool,
     is_subscription_worker: bool,
+    system_user: Option<String>,
 }
 
 /// A read-only transaction that keeps an exported snapshot from garbage collection.
@@ -242,6 +243,7 @@ impl Backends {
                 address: startup.client_address.clone(),
                 is_replication: startup.is_replication,
                 is_subscription_worker: startup.is_subscription_worker,
+                system_user: startup.system_user.clone(),
             },
             started_us: now_us,
             noted_settings: Mutex::default(),
@@ -334,6 +336,11 @@ impl Backend {
     /// Returns whether the session is a replication connection.
     pub fn is_walsender(&self) -> bool {
         self.client.is_replication
+    }
+
+    /// Returns how the client has proved its identity, as `METHOD:IDENTITY`; `None` if it was trusted.
+    pub fn system_user(&self) -> Option<&str> {
+        self.client.system_user.as_deref()
     }
 
     /// Returns whether the session is neither a replication connection nor the worker of a subscription.

@@ -39,6 +39,8 @@ pub struct Startup {
     pub is_replication: bool,
     /// Whether the session is the worker of a subscription, and has no client.
     pub is_subscription_worker: bool,
+    /// How the client has proved its identity, as `METHOD:IDENTITY`; `None` if it was trusted.
+    pub system_user: Option<String>,
 }
 
 /// How clients reach a node. Sessions show it in settings such as `port`.

@@ -374,7 +374,7 @@ impl rupg_func::Session for Runtime<'_> {
         self.session_snapshot.pid
     }
     fn version(&self) -> String {
-        VERSION.to_owned()
+        if crate::dialect::is_postgres15() { crate::dialect::VERSION_15 } else { VERSION }.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
         if name == crate::collation::LetterRules::SETTING {
@@ -476,8 +476,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
         let value =
-            crate::extensions::base_type::forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)
-                .map_err(|error| pg15::with_missing_schema(error, oid, text, self))?;
+            crate::extensions::base_type::forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)?;
         // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.session_snapshot.user.authority.is_some() {

@@ -80,6 +80,11 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     }),
     ("col_description", |names, a| names.comment(&a[0], a[1].as_i64().unwrap_or(0), None)),
     ("obj_description", |names, a| names.comment(&a[0], 0, a.get(1))),
+    ("pg_basetype", |_, a| {
+        let found = as_oid(&a[0]).filter(|oid| *oid != 0).and_then(PgType::from_oid);
+        Ok(found.map_or(Datum::Null, |pg_type| Datum::Oid(pg_type.below_domains().oid())))
+    }),
+    ("pg_get_acl", |names, a| privilege_inquiry::acl_of(&names.0, a)),
     ("pg_collation_actual_version", |names, a| {
         crate::objects::pg_collation::actual_version(&names.0, as_oid(&a[0]).unwrap_or(0))
     }),

@@ -134,7 +134,13 @@ pub async fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -
 }
 
 /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
-pub async fn finish_restore(gateway: &Gateway, backup: Timestamp, catalog: &SortedRun) -> SqlResult<()> {
+/// `cluster_version` is that of the backup.
+pub async fn finish_restore(
+    gateway: &Gateway,
+    backup: Timestamp,
+    cluster_version: u32,
+    catalog: &SortedRun,
+) -> SqlResult<()> {
     let txn = gateway.client().begin().await?;
     let mut version = store::version(&txn).await?;
     match read_stage(&txn, backup).await? {
@@ -157,5 +163,6 @@ pub async fn finish_restore(gateway: &Gateway, backup: Timestamp, catalog: &Sort
     set_counter(&txn, RESTORED, backup.0)?;
     txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
     gateway.publish(version.into()).await?;
+    ddl::upgrade::convert_restored(gateway, cluster_version, None).await?;
     ddl::upgrade::upgrade_definitions(gateway).await
 }

@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use tokio_postgres::Client;
 
 use super::{
+    older_source,
     servers::{SourceDatabase, TargetDatabase},
     tables::Table,
 };
@@ -59,15 +60,26 @@ pub(super) async fn checksum(client: &Client, table: &Table, columns: &str) -> a
     Ok(checksum.finish())
 }
 
-/// Returns the checksums of a table at the source and in the target.
+/// Returns the checksums of a table at the source and in the target. The generated columns are left out if only they
+/// differ, and the source [computes otherwise](older_source::computes_otherwise).
 pub(super) async fn checksums(
     source: &SourceDatabase,
     target: &TargetDatabase,
     table: &Table,
 ) -> anyhow::Result<(Checksum, Checksum)> {
-    let [source_sum, target_sum] =
-        [&source.client, &target.client].map(|client| checksum(client, table, &table.columns));
-    futures::future::try_join(source_sum, target_sum).await.with_context(|| format!("comparing {}", table.name))
+    let of_columns = async |columns: &str| {
+        let [source_sum, target_sum] = [&source.client, &target.client].map(|client| checksum(client, table, columns));
+        futures::future::try_join(source_sum, target_sum).await.with_context(|| format!("comparing {}", table.name))
+    };
+    let all = of_columns(&table.columns).await?;
+    if all.0 == all.1 || table.columns == table.written_columns || !older_source::computes_otherwise(source) {
+        return Ok(all);
+    }
+    let written = of_columns(&table.written_columns).await?;
+    if written.0 == written.1 {
+        println!("The generated columns of {} have other values in the cluster, as in PostgreSQL 18.", table.name);
+    }
+    Ok(written)
 }
 
 #[cfg(test)]

@@ -77,6 +77,7 @@ impl PgDump {
         // Other users of the machine can read a program's arguments, but not its environment.
         command.envs(connection.remove("password").map(|password| ("PGPASSWORD", password)));
         command.args(["--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--no-password"]);
+        command.args(super::older_source::has_keyword_names(source).await?.then_some("--quote-all-identifiers"));
         command.args(["--encoding=UTF8", "--dbname", &connection.to_keywords()]).stdin(Stdio::null());
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());

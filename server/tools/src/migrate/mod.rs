@@ -15,6 +15,7 @@ mod comparison;
 mod cut_over;
 mod dump;
 mod follow;
+mod older_source;
 mod report;
 mod schema;
 mod script;
@@ -171,7 +172,9 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
     if state.phase == Phase::Verified {
         report::print_different_roles(&source, &target).await?;
         Subscription::new(&source, &target, &state).remove().await?;
-        State { phase: Phase::Complete, ..state }.write(&target).await?;
+        let (updates, state) = (older_source::stem_updates(&source).await?, State { phase: Phase::Complete, ..state });
+        schema::commit_with_state(&target, &updates, &state, options.skip_refused).await?;
+        older_source::remarks(&source).await?.iter().for_each(|remark| println!("Warning: {remark}"));
     }
     println!("The migration is complete. Connect the application to \"{}\" in the cluster.", target.database);
     Ok(())

@@ -137,6 +137,7 @@ async fn remarks(source: &SourceDatabase, cluster: &ClusterConnection, all: &[Ta
     }));
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
     remarks.extend(query_texts(&source.client, &query).await?);
+    remarks.extend(super::older_source::remarks(source).await?);
     let passwords = match PasswordTransfer::between(source, &cluster.client).await? {
         PasswordTransfer::Copied => None,
         PasswordTransfer::Unreadable => Some("only a superuser of the source can read them"),

@@ -29,8 +29,8 @@ const ROLES: &str = "
     SELECT rolname::text, format('COMMENT ON ROLE %I IS %L', rolname, description)
     FROM pg_roles r JOIN pg_shdescription ON objoid = r.oid AND classoid = 'pg_authid'::regclass";
 
-/// Selects the memberships: the role, its member, and the statement that grants it. The statement has the options of
-/// PostgreSQL 16 only where they change the meaning, so that FlareDB refuses it then.
+/// Selects the memberships: the role, its member, and the statement that grants it. PostgreSQL 15 lacks the options
+/// INHERIT and SET, so they are read through JSON, and written only where they differ from the default.
 const MEMBERSHIPS: &str = "
     SELECT r.rolname::text, m.rolname::text, concat(format('GRANT %I TO %I', r.rolname, m.rolname),
         ' WITH ' || nullif(concat_ws(', ', CASE WHEN admin_option THEN 'ADMIN OPTION' END,
@@ -80,7 +80,7 @@ const POSTPONED: &str = "
                CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END AS own,
                CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE conrelid::regclass::text END AS commented
         FROM pg_constraint k JOIN pg_namespace n ON n.oid = connamespace
-        WHERE {USER} AND contype = 'c' AND NOT convalidated AND coninhcount = 0)
+        WHERE {USER} AND contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0)
     SELECT removal, array_remove(additions, NULL) FROM (
         SELECT 1, format('ALTER %s DROP CONSTRAINT IF EXISTS %I', own, conname), ARRAY[
             format('ALTER %s ADD CONSTRAINT %I %s', own, conname, pg_get_constraintdef(oid)),
@@ -218,8 +218,9 @@ pub(super) async fn schema_statements(
     Ok(statements)
 }
 
-/// What the target lacks until the cut-over: triggers, event triggers, and CHECK constraints that are NOT VALID. A
-/// trigger would repeat what it has done at the source, or rule out a bulk load. Such a constraint may refuse old rows.
+/// What the target lacks until the cut-over: triggers, event triggers, and CHECK and NOT NULL constraints that are NOT
+/// VALID. A trigger would repeat what it has done at the source, or rule out a bulk load. Such a constraint may refuse
+/// old rows.
 #[derive(Default)]
 pub(super) struct PostDataObjects {
     /// The statements that remove them. They can be repeated.

@@ -2,6 +2,7 @@
 //! I/O.
 
 pub(crate) mod callees;
+pub mod dialect;
 pub mod directory;
 mod extension;
 pub mod links;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! [`ColumnType`] is a type with its modifier, such as `varchar(10)` or `numeric(8,2)`. [`Datum`] is one value. The
-//! text and binary formats, and the SQLSTATEs for invalid input, are those of PostgreSQL 15.
+//! text and binary formats, and the SQLSTATEs for invalid input, are those of PostgreSQL 18.
 //!
 //! Types without a native `Datum` variant are [`opaque`]: only the crate `pg` interprets their values.
 //!

@@ -57,7 +57,14 @@ pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> S
         PgType::Int8 => plain(pg::oid::INT8)?,
         PgType::Float4 => plain(pg::oid::FLOAT4)?,
         PgType::Float8 => plain(pg::oid::FLOAT8)?,
-        PgType::Numeric => Datum::Numeric(Decimal::parse(str)?),
+        PgType::Numeric => Datum::Numeric(match Decimal::parse(str) {
+            // `Decimal` reads no underscores and no other bases.
+            Err(error) if error.sqlstate == SqlState::INVALID_TEXT_REPRESENTATION => {
+                let number = pg::io::plain_input(pg::oid::NUMERIC, str)?;
+                Decimal::parse(&pg::io::output(pg::oid::NUMERIC, &number, &Default::default())?.unwrap_or_default())?
+            }
+            parsed => parsed?,
+        }),
         PgType::Text | PgType::Varchar | PgType::Bpchar | PgType::Unknown => Datum::Text(text.clone()),
         PgType::Name => Datum::Text(text.truncated(floor_char_boundary(str, MAX_NAME_BYTES))),
         PgType::Bytea => plain(pg::oid::BYTEA)?,
@@ -193,7 +200,7 @@ mod tests {
 
     /// Generates a type and a text that is valid, or almost valid, for it.
     fn typed_texts() -> impl Strategy<Value = (ColumnType, String)> {
-        let number = " ?[-+]?[0-9]{0,21}([.][0-9]{0,25})?(e[-+]?[0-9]{1,3})? ?|[-+]?(inf|Infinity)|NaN";
+        let number = " ?[-+]?[0-9]{0,21}([.][0-9]{0,25})?(e[-+]?[0-9]{1,3})? ?|[-+]?(inf|Infinity)|NaN|0x1f|1_0";
         let characters = |pg_type| ColumnType::characters(pg_type, 3).unwrap();
         let kinds = vec![
             (PgType::Bool.plain(), "t|off|x"),

@@ -6,6 +6,7 @@ use super::CachedQuery;
 const REPEATABLE_FUNCTIONS: &[&str] = &[
     "cron_invoker",
     "current_*",
+    "has_largeobject_privilege",
     "lo_*",
     "loread",
     "lowrite",
@@ -32,6 +33,7 @@ const REPEATABLE_FUNCTIONS: &[&str] = &[
     "pg_try_advisory_xact_lock*",
     "pg_xact_status",
     "set_config",
+    "system_user",
     "txid_*",
     pg::LISTENING_CHANNEL,
     pg::check_table::NAME,

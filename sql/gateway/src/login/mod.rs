@@ -29,8 +29,10 @@ use catalog::{
 /// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequiredCredential {
-    /// None: the client is trusted, or identified by its certificate.
+    /// None: the client is trusted.
     None,
+    /// Nothing more: the client's certificate has identified it.
+    Certificate,
     /// A SCRAM exchange against this verifier.
     Password(Verifier),
     /// An MD5 challenge against this hash.
@@ -82,7 +84,8 @@ pub(crate) fn required_credential(
         (_, Some(ClientCert::VerifyFull), Some(name)) if name != user => {
             Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
         }
-        (Method::Trust | Method::Cert, ..) => Ok(RequiredCredential::None),
+        (Method::Trust, ..) => Ok(RequiredCredential::None),
+        (Method::Cert, ..) => Ok(RequiredCredential::Certificate),
         (Method::Scram | Method::Md5, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
             .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
         (Method::Scram | Method::Md5, ..) => Ok(password_credential(roles, user, rule.method, now_us)),

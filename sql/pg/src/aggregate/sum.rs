@@ -4,7 +4,7 @@ use bigdecimal::{BigDecimal, Signed, num_bigint::BigInt};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, NumericSign, Value};
 
-use crate::{compat::version::pg15, eval::decimal::Decimal};
+use crate::{compat::numeric, eval::decimal::Decimal};
 
 /// A sum of integers or numerics. Its scale is the greatest scale of its inputs.
 #[derive(Clone, Default)]
@@ -112,7 +112,7 @@ struct WideSums {
 }
 
 fn to_big_decimal(number: &Numeric) -> Result<BigDecimal> {
-    pg15::numeric_text(number).parse().map_err(|_| super::wrong_input_error())
+    numeric::numeric_text(number).parse().map_err(|_| super::wrong_input_error())
 }
 
 impl WideSums {
@@ -128,7 +128,7 @@ impl WideSums {
         let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
         let denominator = i128::from(count) * i128::from(count - i64::from(statistic.is_sample));
         let variance =
-            pg15::numeric_from_digits(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
+            numeric::numeric_from_digits(&digits, false, scale.into())?.div(&Numeric::from_integer(denominator))?;
         if !statistic.is_deviation {
             return Ok(variance);
         }
@@ -136,7 +136,7 @@ impl WideSums {
         let scale = variance.dscale();
         let (digits, _) = to_big_decimal(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
         let doubled = (digits * BigInt::from(4)).sqrt();
-        pg15::numeric_from_digits(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
+        numeric::numeric_from_digits(&((doubled + BigInt::from(1)) / BigInt::from(2)), false, scale.into())
     }
 }
 

@@ -139,14 +139,13 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
     });
 }
 
-/// Returns the error that PostgreSQL 15 would report for a statement that the rupg library rejected with `error`. The
+/// Returns the error that PostgreSQL would report for a statement that the rupg library rejected with `error`. The
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
     let error = crate::compat::recursive_writes::translate_error(statement, &error).unwrap_or(error);
     let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
-    let error = pg15::find_preceding_newer_cast(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
     let mut nested =
         calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate_error(&analyse(&call).ok()?));
@@ -335,16 +334,18 @@ impl Statement {
     ) -> Result<Self> {
         let runtime = Runtime::for_analysis(session_snapshot, names);
         let query = analyse(&runtime).map_err(pg15::worded)?;
-        // Reject calls of functions that PostgreSQL 15 lacks. The rupg library's system views call some such `pg_…`
+        // Reject calls of functions that PostgreSQL 18 lacks. The rupg library's system views call some such `pg_…`
         // functions, so reject those only if their name appears in the user's SQL text.
         let is_mentioned = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
         };
         if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_mentioned(**oid)) {
-            return Err(pg15::undefined(*function));
+            return Err(crate::compat::version::pg19::undefined(*function));
         }
-        if let Some(error) = pg15::newer_cast_error(&query).or_else(|| late_parameter_type_error(&query)) {
+        if let Some(error) =
+            crate::compat::version::pg19::newer_cast_error(&query).or_else(|| late_parameter_type_error(&query))
+        {
             return Err(error);
         }
         json_subscripts::type_error(&query).map_or(Ok(()), Err)?;

@@ -147,8 +147,6 @@ impl Statement {
 pub(super) fn body_statements(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known_function =
         runtime.shared_catalog()?.catalog().function(function).filter(|candidate| !candidate.src.is_empty());
-    let numbers = known_function.map_or(Ok(()), |function| crate::parse::number_syntax::check_constants(&function.src));
-    numbers.map_err(|error| error.with_position(None))?;
     let source = known_function.and_then(|function| source::rewritten_sql_body(function, runtime));
     // A function body given as a string must resolve its names with the caller's search path. The rupg library would
     // use the search path from when the function was created.

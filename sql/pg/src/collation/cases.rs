@@ -59,6 +59,22 @@ impl Collator {
         })
     }
 
+    /// Implements `casefold`. Under ICU it is the full case folding of Unicode, and else the same as `lower`.
+    pub(crate) fn casefold(self, text: &str) -> String {
+        let mut folded = String::with_capacity(text.len());
+        for letter in text.chars() {
+            match letter {
+                'I' | 'İ' if self.is_turkic() => folded.push(if letter == 'I' { 'ı' } else { 'i' }),
+                _ if !self.is_icu() => folded.extend(letter.to_lowercase().next()),
+                'ı' => folded.push(letter),
+                // Cherokee folds to its capitals, which Unicode had first.
+                '\u{13a0}'..='\u{13fd}' | '\u{ab70}'..='\u{abbf}' => folded.extend(letter.to_uppercase()),
+                _ => folded.extend(letter.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase)),
+            }
+        }
+        folded
+    }
+
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {

@@ -1,13 +1,24 @@
 //! Built-in functions that need only a check before or after the rupg library's implementation to behave as in
-//! PostgreSQL 15. Unlike a replacement in `functions::overrides`, such a kernel keeps the function's oid and its speed.
+//! PostgreSQL 18. Unlike a replacement in `functions::overrides`, such a kernel keeps the function's oid and its speed.
 
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        LazyLock,
+        atomic::{AtomicI64, Ordering},
+    },
+};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
-use rupg_types::{Array, NumericSign, Value, oid};
+use rupg_types::{Array, NumericSign, Record, UNIX_TO_POSTGRES_USECS, Value, oid};
 
-use crate::{extensions::object_names, parse::input_values, relations::regclass};
+use super::version::pg15;
+use crate::{
+    extensions::{base_type::forms, object_names},
+    parse::input_values,
+    relations::regclass,
+};
 
 /// The `pg_proc.oid` of each function, and its kernel.
 const KERNELS: &[(u32, Kernel)] = &[
@@ -15,9 +26,8 @@ const KERNELS: &[(u32, Kernel)] = &[
     (1349, oidvectortypes::<1349>),
     (1728, modulo::<1728>),
     (1729, modulo::<1729>),
-    (1778, parse_by_template::<1778>),
-    (1780, parse_by_template::<1780>),
-    (3200, json_build_object::<3200>),
+    (1946, check_binary_encoding::<1946>),
+    (1947, check_binary_encoding::<1947>),
     (3528, call_enum_function::<3528>),
     (3529, call_enum_function::<3529>),
     (3530, call_enum_function::<3530>),
@@ -31,6 +41,10 @@ const KERNELS: &[(u32, Kernel)] = &[
     (4086, find_object),
     (4093, find_object),
     (4195, find_object),
+    (6210, test_input::<6210>),
+    (6211, test_input::<6211>),
+    (6429, uuidv7::<6429>),
+    (6430, uuidv7::<6430>),
 ];
 
 /// Returns the kernel of a built-in function, or `None` if it has no native code.
@@ -60,52 +74,89 @@ fn modulo<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     call_original(OID, call, arguments)
 }
 
-/// `to_timestamp` and `to_date` fail with 0A000 at the patterns `TZ` and `OF`, unless the input has ended before.
-fn parse_by_template<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [input, Value::Text(template)] = arguments else { return call_original(OID, call, arguments) };
-    let Some(at) = find_zone_pattern(template) else { return call_original(OID, call, arguments) };
-    let parse =
-        |last: &str| call_original(OID, call, &[input.clone(), Value::Text(format!("{}{last}", &template[..at]))]);
-    parse("")?;
-    // A pattern that no time zone matches fails exactly if some input is left.
-    parse("A.D.").map_err(|_| {
-        let message = format!("formatting field \"{}\" is only supported in to_char", &template[at..at + 2]);
-        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-    })
-}
-
-/// Returns the byte offset of the first `TZ` or `OF` in a template, outside of quoted text.
-fn find_zone_pattern(template: &str) -> Option<usize> {
-    let (mut at, mut is_quoted) = (0, false);
-    loop {
-        at += match template.as_bytes().get(at..)? {
-            [b'\\', next, ..] if is_quoted || *next == b'"' => 2,
-            [b'"', ..] => {
-                is_quoted = !is_quoted;
-                1
-            }
-            [b'T', b'Z', b'H' | b'M', ..] | [b't', b'z', b'h' | b'm', ..] if !is_quoted => 3,
-            [b'T', b'Z', ..] | [b't', b'z', ..] | [b'O', b'F', ..] | [b'o', b'f', ..] if !is_quoted => return Some(at),
-            _ => 1,
-        };
+/// `encode` and `decode` fail with 22023 for the encodings of PostgreSQL 19.
+fn check_binary_encoding<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments.get(1).and_then(Value::as_str) {
+        Some(name) if !["hex", "base64", "escape"].iter().any(|known| name.eq_ignore_ascii_case(known)) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\"")))
+        }
+        _ => call_original(OID, call, arguments),
     }
 }
 
-/// `json_build_object` names the argument that is a NULL key.
-fn json_build_object<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    call_original(OID, call, arguments).map_err(|error| {
-        let pair = match arguments {
-            [Value::Array(all)] if call.variadic => all.values.iter().step_by(2).position(Option::is_none),
-            all => all.iter().step_by(2).position(Value::is_null),
-        };
-        match pair.filter(|_| error.message() == "null value not allowed for object key") {
-            Some(pair) => {
-                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("argument {} cannot be null", 2 * pair + 1))
-                    .with_hint("Object keys should be text.")
-            }
-            None => error,
+/// Calls the rupg library's implementation of any built-in function.
+pub(crate) fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let kernel = rupg_func::kernel(function);
+    kernel.ok_or_else(|| Error::internal(format!("function {function} has no body")))?(call, arguments)
+}
+
+/// `uuidv7` rises strictly in the whole process. The rupg library keeps the last time for each thread, but the
+/// statements of a session run on several.
+fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    const TIMESTAMPTZ_PLUS_INTERVAL: u32 = 1189;
+    /// The time of the last value, in 4,096ths of a millisecond since 1970 (RFC 9562, 6.2, method 3).
+    static LAST_TICKS: AtomicI64 = AtomicI64::new(0);
+    let Value::Uuid(mut uuid) = call_original(OID, call, arguments)? else { return Ok(Value::Null) };
+    let (now, to_ticks) = (call.session.clock(), |micros: i64| (i128::from(micros) * 4096 / 1000) as i64);
+    let mut shift = 0;
+    if let [interval] = arguments {
+        let sum = Call { args: &[oid::TIMESTAMPTZ, oid::INTERVAL], ret: oid::TIMESTAMPTZ, ..*call };
+        let shifted = call_builtin(TIMESTAMPTZ_PLUS_INTERVAL, &sum, &[Value::TimestampTz(now), interval.clone()])?;
+        shift = if let Value::TimestampTz(shifted) = shifted { to_ticks(shifted - now) } else { 0 };
+    }
+    LAST_TICKS.fetch_max(to_ticks(now - UNIX_TO_POSTGRES_USECS) - 1, Ordering::Relaxed);
+    let ticks = LAST_TICKS.fetch_add(1, Ordering::Relaxed) + 1 + shift;
+    // The version lies between the milliseconds and their fraction.
+    uuid[..8].copy_from_slice(&(((ticks >> 12) << 16) | 0x7000 | (ticks & 0xfff)).to_be_bytes());
+    Ok(Value::Uuid(uuid))
+}
+
+/// `pg_input_is_valid` and `pg_input_error_info` also apply the input functions of extensions, and the constraints of
+/// domains within rows.
+fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    const TO_REGTYPEMOD: u32 = 6317;
+    let verdict = call_original(OID, call, arguments)?;
+    let is_valid = match &verdict {
+        Value::Record(error) => error.values.iter().all(Value::is_null),
+        other => *other == Value::Bool(true),
+    };
+    let ([Value::Text(text), name], true) = (arguments, is_valid) else { return Ok(verdict) };
+    let type_oid = rupg_func::input(oid::REGTYPE, name.as_str().unwrap_or_default(), -1, call.session)?.as_oid();
+    let Some(type_oid) = type_oid.filter(|found| *found >= rupg_catalog::FIRST_NORMAL_OID) else { return Ok(verdict) };
+    let type_mod = call_builtin(TO_REGTYPEMOD, call, std::slice::from_ref(name))?.as_i64().unwrap_or(-1) as i32;
+    let error = match forms::input(type_oid, text, type_mod, call.session) {
+        Ok(value) => call.session.input_checks(type_oid, &value)?,
+        Err(error) => Some(error),
+    };
+    Ok(match error {
+        None => verdict,
+        Some(_) if call.ret == oid::BOOL => Value::Bool(false),
+        Some(error) => {
+            let state = error.state();
+            let fields = [Some(error.message()), error.detail(), error.hint(), Some(state.as_str())];
+            let fields = Vec::from_iter(fields.map(|field| field.map_or(Value::Null, Value::text)));
+            Value::Record(Box::new(Record::new(vec![oid::TEXT; 4], fields)))
         }
     })
+}
+
+/// Calls the input function of a type, for a cast through text.
+pub(crate) fn parse_input(type_oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
+    if object_names::type_has_reg_oids(type_oid, session.catalog()) {
+        return forms::input(type_oid, text, -1, session);
+    }
+    let value = rupg_func::input(type_oid, &pg15::adapt_input_text(type_oid, text)?, -1, session)?;
+    input_values::validate_parsed(type_oid, text, value)
+}
+
+/// Casts text to the call's result type, and checks the domains within it.
+pub(crate) fn cast_from_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
+    let value = parse_input(call.ret, text, call.session)?;
+    if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
+        rupg_exec::check_input(call.ret, &value, call.session)?;
+    }
+    Ok(value)
 }
 
 /// `enum_first`, `enum_last` and `enum_range` fail with 55P04 rather than return a label that is not committed.
@@ -132,18 +183,9 @@ fn oidvectortypes<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Resul
     Ok(Value::Text(types.values.iter().map(name).collect::<Result<Vec<_>>>()?.join(", ")))
 }
 
-/// `to_regclass` and its kin return NULL for a missing object, but fail for a malformed name or an unknown
-/// argument type. They take no oids.
+/// `to_regclass` and its kin also find the system views, and the operators of the types of extensions.
 fn find_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(name)] = arguments else { return Ok(Value::Null) };
-    // With a blank after it, the input function reads a number or `-` as a name.
-    let is_oid = name == "-" || name.bytes().all(|byte| byte.is_ascii_digit());
-    let name = format!("{name}{}", if is_oid { " " } else { "" });
-    let has_argument_types = matches!(call.ret, oid::REGPROCEDURE | oid::REGOPERATOR);
-    let parsed = rupg_func::input_soft(call.ret, &name, -1, call.session)?;
-    match object_names::input(call.ret, &name, parsed, call.session) {
-        Err(error) if has_argument_types && error.state() == SqlState::UNDEFINED_OBJECT => Err(error),
-        Err(error) if !matches!(error.state().as_str(), "42602" | "22P02" | "42P02" | "54023") => Ok(Value::Null),
-        found => found,
-    }
+    let parsed = rupg_func::input_soft(call.ret, name, -1, call.session)?;
+    Ok(object_names::input(call.ret, name, parsed, call.session).unwrap_or(Value::Null))
 }

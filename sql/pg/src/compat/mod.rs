@@ -1,4 +1,4 @@
-//! Workarounds for the differences between PostgreSQL 15 and rupg, the library that parses and analyses SQL for
+//! Workarounds for the differences between PostgreSQL 18 and rupg, the library that parses and analyses SQL for
 //! FlareDB. Each file has one workaround.
 //!
 //! rupg parses views, rules and function bodies internally. So a workaround that must act before analysis edits the SQL
@@ -13,6 +13,7 @@ pub(crate) mod group_keys;
 pub(crate) mod kernels;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
+pub(crate) mod numeric;
 pub(crate) mod operator_lists;
 pub(crate) mod outer_references;
 pub(crate) mod partition_keys;

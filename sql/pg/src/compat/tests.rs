@@ -137,8 +137,8 @@ fn nested_domains() {
 }
 
 #[test]
-fn number_syntax() {
-    assert_eq!(answer(&[], "SELECT 0x1F, '1_0'::text::int, 'infinity'::text::interval"), "31|10|infinity");
+fn pg19() {
+    assert_eq!(answer(&[], "SELECT '1'::oid8, encode('a', 'base32hex')"), "1|C4======");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use rupg_types::{Record, Value, oid, unicode::zero_width};
 use crate::collation::LetterRules;
 
 /// A character that separates words and has no meaning in a query, a URL or JSON.
-const SEPARATOR: char = '\x7f';
+pub(crate) const SEPARATOR: char = '\x7f';
 
 /// The kind of text that a text search function takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,6 +73,11 @@ fn fold(sign: char, input: TextSearchInput) -> char {
     }
 }
 
+/// Returns whether a character separates words although the rupg library's parser takes it for a letter.
+pub(crate) fn is_separator(sign: char, rules: LetterRules) -> bool {
+    rules != LetterRules::Ascii && fold(sign, TextSearchInput::Headline) == SEPARATOR
+}
+
 /// Runs a text search function such as `to_tsvector` (see [`input_kind`]) in the rupg library, which treats all non-ASCII
 /// characters as caseless letters. So the arguments are first lower-cased, and their non-ASCII punctuation is replaced
 /// with a separator character.
@@ -119,8 +124,8 @@ pub(crate) fn call_with_folded_case(
 /// punctuation is replaced with a separator character for the rupg library's parser, and restored in the tokens.
 pub(crate) fn parse_tokens(function: u32, call: &Call<'_>, parser: &Value, text: &str) -> Result<Vec<(i32, String)>> {
     let kernel = rupg_func::set_kernel(function).ok_or_else(|| Error::internal("ts_parse has no body"))?;
-    let has_classes = LetterRules::of_session(call.session) != LetterRules::Ascii;
-    let separates = |sign: char| has_classes && fold(sign, TextSearchInput::Headline) == SEPARATOR;
+    let rules = LetterRules::of_session(call.session);
+    let separates = |sign: char| is_separator(sign, rules);
     let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));
     let mut originals = text.chars().filter(|sign| separates(*sign));
     let mut restore = |sign: char| if sign == SEPARATOR { originals.next().unwrap_or(sign) } else { sign };

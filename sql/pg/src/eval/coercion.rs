@@ -53,7 +53,7 @@ impl Compiler<'_> {
                 let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
-                    false => pg15::parse_input(to, &text, scope.runtime()).map_err(pg15::worded),
+                    false => crate::compat::kernels::parse_input(to, &text, scope.runtime()).map_err(pg15::worded),
                 }
             })
         }))

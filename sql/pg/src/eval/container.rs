@@ -3,13 +3,15 @@
 //! rupg wrongly compares the `jsonb` elements of arrays as text. In rows, it cannot compare a `jsonb` field, or a NULL
 //! field of a composite type.
 
+use std::cmp::Ordering;
+
 use rupg_analyze::types::element;
 use rupg_common::Result;
-use rupg_func::{base_type, is_row_type};
+use rupg_func::{Call, Kernel, base_type, is_row_type};
 use rupg_pgcatalog::builtin::ProcRow;
-use rupg_types::{Value, oid};
+use rupg_types::{Array, Value, oid};
 
-use super::key_encoding::KeyEncoding;
+use super::{incomparable, key_encoding::KeyEncoding};
 
 /// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
 /// library compares those incorrectly, so the arguments must first be converted with `replace_with_sort_keys`.
@@ -59,4 +61,56 @@ pub(super) fn replace_with_sort_keys(type_oid: u32, value: &mut Value) -> Result
         _ if is_row_type(base_oid) => oid::RECORD,
         _ => type_oid,
     })
+}
+
+/// Returns the implementation of a built-in function that orders values by their sort keys.
+pub(super) fn ordering_kernel(function: u32) -> Option<Kernel> {
+    let kernel: Kernel = match function {
+        // `record_larger` and `bytea_larger`, then `record_smaller` and `bytea_smaller`.
+        6375 | 6393 => |_, pair| extreme(pair, Ordering::Greater),
+        6376 | 6394 => |_, pair| extreme(pair, Ordering::Less),
+        6388..=6390 => array_sort,
+        _ => return None,
+    };
+    Some(kernel)
+}
+
+/// Returns the sort key of a list of values. Fails with 42883 for a row with a field that has no order.
+fn sort_key<'a>(encoding: KeyEncoding, values: impl IntoIterator<Item = &'a Value>) -> Result<Vec<u8>> {
+    let mut key = Vec::new();
+    for value in values {
+        if let Some((field_type, _)) = incomparable::incomparable_field(value) {
+            return Err(incomparable::no_comparison(field_type));
+        }
+        encoding.item(value, &mut key)?;
+    }
+    Ok(key)
+}
+
+/// Returns the first of two rows or byte strings if it has the order `keeps` against the second, and else the second.
+fn extreme(pair: &[Value], keeps: Ordering) -> Result<Value> {
+    let [first, second] = pair else { return Ok(Value::Null) };
+    let order = sort_key(KeyEncoding::Plain, [first])?.cmp(&sort_key(KeyEncoding::Plain, [second])?);
+    Ok(if order == keeps { first } else { second }.clone())
+}
+
+/// Implements `array_sort`, which orders the first dimension. Fails with 42883 if the elements have no order.
+fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Array(array), options @ ..] = arguments else { return Ok(Value::Null) };
+    let Some(count @ 2..) = array.dims.first().map(|first| first.len as usize) else { return Ok(arguments[0].clone()) };
+    let element_type = element(base_type(call.args.first().copied().unwrap_or(0)));
+    if incomparable::is_unordered(element_type) {
+        return Err(incomparable::no_comparison(element_type));
+    }
+    let is_descending = options.first() == Some(&Value::Bool(true));
+    let has_nulls_first = options.get(1).and_then(Value::as_bool).unwrap_or(is_descending);
+    let (encoding, mut items) = (KeyEncoding::of(element_type), Vec::with_capacity(count));
+    for item in array.values.chunks((array.values.len() / count).max(1)) {
+        let is_null = array.dims.len() == 1 && item[0].is_none();
+        let key = sort_key(encoding, item.iter().map(|value| value.as_ref().unwrap_or(&Value::Null)))?;
+        items.push((is_null != has_nulls_first, key, item));
+    }
+    items.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| if is_descending { b.1.cmp(&a.1) } else { a.1.cmp(&b.1) }));
+    let values = items.into_iter().flat_map(|(.., item)| item.iter().cloned()).collect();
+    Ok(Value::Array(Box::new(Array { dims: array.dims.clone(), values })))
 }

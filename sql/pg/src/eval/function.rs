@@ -87,7 +87,7 @@ impl NativeCode {
             kernel: if row.oid == super::jsonb::TO_JSONB {
                 Some(super::jsonb::to_jsonb)
             } else {
-                crate::compat::kernels::for_function(row.oid)
+                container::ordering_kernel(row.oid).or_else(|| crate::compat::kernels::for_function(row.oid))
             },
             fast_path,
             is_replaced: overrides::is_replaced(row.oid),
@@ -216,7 +216,7 @@ impl Function {
                 value
             }
             Implementation::Kernel(kernel) => {
-                let value = kernel(&self.call_info(runtime), arguments).map_err(|error| self.to_pg15_error(error))?;
+                let value = kernel(&self.call_info(runtime), arguments).map_err(pg15::worded)?;
                 check_memory_for_copies(&value, runtime).map(|()| value)
             }
             Implementation::Comparison(kernel) => {
@@ -279,7 +279,7 @@ impl Function {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
             None => values.pop().unwrap_or(Value::Null),
         };
-        Ok(rows.map_err(|error| self.to_pg15_error(error))?.into_iter().map(value).collect())
+        Ok(rows.map_err(pg15::worded)?.into_iter().map(value).collect())
     }
 
     /// Starts a user-defined set-returning function, and returns a stream that computes its values on demand. Returns
@@ -313,11 +313,6 @@ impl Function {
     fn call_info<'a>(&'a self, session: &'a Runtime<'_>) -> Call<'a> {
         session.activate();
         Call { session, args: &self.argument_types, ret: self.result, variadic: self.is_variadic, want: None }
-    }
-
-    #[cold]
-    fn to_pg15_error(&self, error: Error) -> Error {
-        pg15::adapt_runtime_error(error, &[self.row.oid])
     }
 }
 

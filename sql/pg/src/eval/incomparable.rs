@@ -48,7 +48,7 @@ pub fn no_comparison(type_oid: u32) -> Error {
     )
 }
 
-fn is_unordered(type_oid: u32) -> bool {
+pub(super) fn is_unordered(type_oid: u32) -> bool {
     if type_oid == 0 || fast_path::is_comparable(type_oid) {
         return false;
     }

@@ -1,4 +1,4 @@
-//! FlareDB's replacements for built-in functions: those for which the rupg library differs from PostgreSQL 15
+//! FlareDB's replacements for built-in functions: those for which the rupg library differs from PostgreSQL 18
 //! (including its collation), and those that need the session.
 //!
 //! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid in `pg_proc` and is run
@@ -19,7 +19,14 @@ use rupg_types::{
 use crate::{
     AnalyzerCatalog, Host, SqlState,
     catalog::bivariate,
-    compat::{column_definitions, nested_domains, text_search, version::pg15},
+    compat::{
+        column_definitions, kernels, nested_domains, numeric, text_search,
+        version::{pg15, pg19},
+    },
+    dialect::{
+        self,
+        differences::{NUMBER_TYPES, may_contain},
+    },
     extensions,
     functions::{
         check_table,
@@ -29,7 +36,7 @@ use crate::{
         partition_classes, partition_tree, record_functions, sizes,
     },
     oids::OWN_FUNCTIONS,
-    parse::{cast_marks, json_subscripts, number_syntax, regex_locale, walk},
+    parse::{cast_marks, json_subscripts, regex_locale, walk},
 };
 
 /// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
@@ -52,9 +59,11 @@ enum Implementation {
     SessionRecords,
     /// Runs a set-returning FlareDB function that needs only its arguments.
     Set(fn(&[Value]) -> Result<Vec<Value>>),
-    /// Runs a function that returns PostgreSQL 15's result where newer versions differ. If that function returns
-    /// `None`, the rupg library's implementation is used.
-    Pg15(fn(&[Value]) -> Result<Option<Value>>),
+    /// Runs a function for the arguments that the rupg library gets wrong. If that function returns `None`, the rupg
+    /// library's implementation is used.
+    Partial(fn(&[Value]) -> Result<Option<Value>>),
+    /// Like `Partial`, but only under the dialect of PostgreSQL 15.
+    Pg15(pg15::OlderResult),
     /// Converts the rupg library's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
     Amended(fn(Value) -> Value),
     /// Lower-cases the text arguments and then calls the rupg library's implementation, whose own case folding handles
@@ -129,9 +138,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3715, Implementation::TextTokens),
     (3716, Implementation::TextTokens),
     (super::float_moments::COMBINE, Implementation::Called(super::float_moments::combine)),
-    (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
-    (1707, Implementation::Pg15(|arguments| pg15::round_or_trunc(arguments, true))),
-    (1709, Implementation::Pg15(|arguments| pg15::round_or_trunc(arguments, false))),
+    (NUMBER_INPUT, Implementation::Called(kernels::cast_from_text)),
+    (1707, Implementation::Partial(|arguments| numeric::round_or_trunc(arguments, true))),
+    (1709, Implementation::Partial(|arguments| numeric::round_or_trunc(arguments, false))),
     // `age(xid)` always returns 0, because FlareDB's transaction ids do not wrap around. Tools that use `age` to find
     // recently changed catalog rows thus see every row as recent, and miss no change.
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
@@ -148,24 +157,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
         partition_classes::CHECKED_VARIADIC,
         Implementation::Called(|call, given| partition_classes::satisfies_checked(call, given, true)),
     ),
-    (320, Implementation::Pg15(pg15::width_bucket)),
-    (2170, Implementation::Pg15(pg15::width_bucket)),
-    (1738, Implementation::Pg15(pg15::power)),
-    (1739, Implementation::Pg15(pg15::power)),
-    (2169, Implementation::Pg15(pg15::power)),
-    (3556, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "boolean"))),
-    (3449, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "numeric"))),
-    (3450, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "smallint"))),
-    (3451, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "integer"))),
-    (3452, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "bigint"))),
-    (3453, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "real"))),
-    (2580, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "double precision"))),
-    (1172, Implementation::Pg15(|arguments| pg15::interval_field(arguments, false))),
-    (6204, Implementation::Pg15(|arguments| pg15::interval_field(arguments, true))),
-    (1188, Implementation::Pg15(pg15::check_finite)),
-    (2031, Implementation::Pg15(pg15::check_finite)),
-    (1618, Implementation::Pg15(pg15::check_finite)),
-    (1624, Implementation::Pg15(pg15::check_finite)),
+    (320, Implementation::Partial(width_bucket)),
+    (2170, Implementation::Partial(width_bucket)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
     // `pg_restore_relation_stats` and `pg_restore_attribute_stats`.
     (6362, Implementation::Session(|_, at| Ok(super::statistics::decline_restored(at.host)))),
@@ -190,6 +183,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (UNNEST, Implementation::Set(unnest_rows)),
     (LOWER, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
     (UPPER, Implementation::Text(|text| text.chars().map(upper).collect())),
+    (CASEFOLD, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
     (872, Implementation::Text(initcap)),
     (
         1574,
@@ -226,6 +220,8 @@ const MATCH_ARRAY: u32 = 9989;
 const LOWER: u32 = 870;
 /// The `pg_proc.oid` of `upper(text)`.
 const UPPER: u32 = 871;
+/// The `pg_proc.oid` of `casefold(text)`.
+const CASEFOLD: u32 = 6412;
 
 /// Returns FlareDB's own implementation of the built-in function with this oid, if it has one.
 fn replacement(function: u32) -> Option<Implementation> {
@@ -234,6 +230,7 @@ fn replacement(function: u32) -> Option<Implementation> {
         .or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
         .or_else(|| collations::runtime::implementation(function).map(Implementation::Called))
         .or_else(|| matches!(function, 2923..=2930 | 2933..=2938).then_some(Implementation::XmlMapping))
+        .or_else(|| pg15::older_result(function).map(Implementation::Pg15))
         .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
         .or_else(|| record_functions::OIDS.contains(&function).then_some(Implementation::SessionRecords))
         .or_else(|| {
@@ -288,6 +285,7 @@ pub const SESSIONS: &[&str] = &[
     "lowrite",
     "obj_description",
     "pg_advisory_*",
+    "pg_basetype",
     "pg_blocking_pids",
     "pg_cancel_backend",
     "pg_client_encoding",
@@ -307,6 +305,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_export_snapshot",
     "pg_filenode_relation",
     "pg_function_is_visible",
+    "pg_get_acl",
     "pg_get_constraintdef",
     "pg_get_expr",
     "pg_get_function*",
@@ -359,6 +358,7 @@ pub const SESSIONS: &[&str] = &[
     "set_config",
     "setseed",
     "shobj_description",
+    "system_user",
     "txid_current*",
     "txid_status",
 ];
@@ -401,6 +401,7 @@ pub(crate) fn register() {
                 Some(
                     Implementation::Text(_)
                         | Implementation::TextSearch
+                        | Implementation::Partial(_)
                         | Implementation::Pg15(_)
                         | Implementation::Regex
                 )
@@ -481,7 +482,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         }
         if let ExprKind::CoerceViaIo(value, _) = &expr.kind
             && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
-            && number_syntax::may_contain_numbers(expr.ty)
+            && (may_contain(expr.ty, &NUMBER_TYPES) || may_contain(expr.ty, &[rupg_types::oid::INTERVAL]))
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
@@ -606,6 +607,7 @@ pub(crate) fn call(
             Value::Text(match oid {
                 LOWER => collator.lower(text)?,
                 UPPER => collator.upper(text)?,
+                CASEFOLD => collator.casefold(text),
                 _ => collator.initcap(text)?,
             })
         }
@@ -617,7 +619,8 @@ pub(crate) fn call(
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
         Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments, around.env),
-        Some(Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Implementation::Pg15(_)) if !dialect::is_postgres15() => newer()?,
+        Some(Implementation::Partial(run) | Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
             around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
             return unchanged();
@@ -654,6 +657,7 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         Implementation::Set(_)
         | Implementation::SessionSet(_)
         | Implementation::SessionRecords
+        | Implementation::Partial(_)
         | Implementation::Pg15(_)
         | Implementation::Amended(_)
         | Implementation::Caseless
@@ -723,6 +727,12 @@ fn without_maintain(mut acl: Value) -> Value {
         }
     }
     acl
+}
+
+/// Checks the arguments of `width_bucket`, and computes it under the dialect of PostgreSQL 15.
+fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
+    pg19::check_bucket_arguments(arguments)?;
+    if dialect::is_postgres15() { pg15::width_bucket(arguments) } else { Ok(None) }
 }
 
 /// Implements `unnest` for an array of rows.

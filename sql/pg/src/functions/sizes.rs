@@ -41,7 +41,7 @@ pub(crate) fn estimator_for(function: u32) -> Option<SizeEstimator> {
 }
 
 pub(crate) fn is_series(function: u32) -> bool {
-    matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260)
+    matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260 | 6274)
 }
 
 /// Calls `see` for each select-list expression if a small LIMIT ends the query after a few rows. A set-returning

@@ -1,13 +1,11 @@
-//! Checks of a value that a client has sent. The rupg library's input functions accept more than PostgreSQL 15's.
+//! Checks of a value that a client has sent. The rupg library's input functions accept more than PostgreSQL's.
 
 use std::sync::OnceLock;
 
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
-use rupg_types::{Interval, Snapshot, Value, oid};
-
-use crate::parse::parsed::not_yet;
+use rupg_types::{Snapshot, Value, oid};
 
 static IS_UNCOMMITTED_LABEL: OnceLock<fn(u32) -> bool> = OnceLock::new();
 
@@ -16,14 +14,11 @@ pub fn set_uncommitted_label_test(test: fn(u32) -> bool) {
     IS_UNCOMMITTED_LABEL.get_or_init(|| test);
 }
 
-/// Returns `value`, which was parsed from `text` as the type `type_oid`. Fails as [`check`] does, and with 22P02 for an
-/// array of empty arrays, or for a snapshot with an invalid transaction id.
+/// Returns `value`, which was parsed from `text` as the type `type_oid`. Fails as [`check`] does, and with 22P02 for a
+/// snapshot with an invalid transaction id.
 pub(crate) fn validate_parsed(type_oid: u32, text: &str, value: Value) -> Result<Value> {
     let invalid = |message: String| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
     match &value {
-        Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1 => {
-            Err(invalid(format!("malformed array literal: \"{text}\"")).with_detail("Unexpected \"}\" character."))
-        }
         Value::Bytea(bytes)
             if matches!(type_oid, oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT) && has_invalid_bound(bytes) =>
         {
@@ -38,8 +33,7 @@ fn has_invalid_bound(snapshot: &[u8]) -> bool {
     Snapshot::from_bytes(snapshot).is_some_and(|snapshot| snapshot.xmin as u32 == 0 || snapshot.xmax as u32 == 0)
 }
 
-/// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet. Fails with
-/// 0A000 for the two intervals that the rupg library treats as infinite.
+/// Checks a value and the values inside it. Fails with 55P04 for an enum label that is not committed yet.
 pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
     match value {
         Value::Oid(label) if IS_UNCOMMITTED_LABEL.get().is_some_and(|test| test(*label)) => {
@@ -51,9 +45,6 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
                 Err(Error::new(SqlState::UNSAFE_NEW_ENUM_VALUE_USAGE, message)
                     .with_hint("New enum values must be committed before they can be used."))
             })
-        }
-        Value::Interval(span) if *span == Interval::INFINITY || *span == Interval::NEGATIVE_INFINITY => {
-            Err(not_yet("an interval with every field at its limit"))
         }
         Value::Array(array) => {
             let element = types::element(types::base(type_oid));
@@ -67,22 +58,5 @@ pub(crate) fn check(type_oid: u32, value: &Value) -> Result<()> {
             check(subtype, &range.lower).and_then(|()| check(subtype, &range.upper))
         }
         _ => Ok(()),
-    }
-}
-
-/// Reads a transaction or command id as C's `strtoul` does: in the base that its prefix gives, up to the first
-/// character that is no digit.
-pub(crate) fn leading_integer(text: &str) -> u64 {
-    let text = text.trim_ascii_start();
-    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let (base, digits) = match digits.as_bytes() {
-        [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
-        [b'0', ..] => (8, digits),
-        _ => (10, digits),
-    };
-    let add = |sum: u64, digit: u32| sum.checked_mul(base.into())?.checked_add(digit.into());
-    match digits.chars().map_while(|digit| digit.to_digit(base)).try_fold(0, add) {
-        Some(number) if text.starts_with('-') => number.wrapping_neg(),
-        number => number.unwrap_or(u64::MAX),
     }
 }

@@ -9,7 +9,10 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::{in_lists, newer_keywords, newer_syntax, number_syntax, tokens::Edits, walk::each_node};
+use crate::{
+    dialect::keywords,
+    parse::{in_lists, newer_syntax, tokens::Edits, walk::each_node},
+};
 
 pub use rupg_analyze::WriteKind;
 
@@ -32,8 +35,8 @@ pub struct ParsedStatement {
     /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. Parsing does not raise it, so that
     /// stored definitions with such syntax can still be parsed.
     pub(crate) later_syntax: Option<Error>,
-    /// The quotes that [`newer_keywords`] inserted into the client's text before parsing. They are needed to map error
-    /// positions back to the original text.
+    /// The quotes that the dialect of PostgreSQL 15 has inserted around newer [`keywords`] before parsing. They are
+    /// needed to map error positions back to the original text.
     pub(crate) quoting_edits: Option<Arc<Edits>>,
 }
 
@@ -62,7 +65,7 @@ pub fn parse_count() -> u64 {
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
 pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
     PARSES.set(PARSES.get() + 1);
-    let quotes = newer_keywords::quoting_edits(text);
+    let quotes = keywords::quoting_edits(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
     let quotes = Arc::new(quotes);
     let statements = parse_verbatim(&quoted).map_err(|error| quotes.map_error_position(error))?;
@@ -78,8 +81,7 @@ pub fn have_same_tree(text: &str, other: &str) -> bool {
         [Some(Node::RawStmt(raw))] => raw.stmt.take(),
         _ => None,
     };
-    number_syntax::check_constants(text).is_ok()
-        && tree(text).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other))
+    tree(text).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other))
 }
 
 fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
@@ -87,7 +89,6 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
         let at = error.location;
         Error::from(error).with_position(at)
     })?;
-    number_syntax::check_constants(text)?;
     let text: Arc<str> = text.into();
     let mut statements = Vec::new();
     for node in list.into_iter().flatten() {

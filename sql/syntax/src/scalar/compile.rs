@@ -511,6 +511,9 @@ fn param_index(name: &str) -> Result<usize, CompileError> {
 
 /// Compiles a numeric literal. As in PostgreSQL, its type is the first of integer, bigint and numeric that can hold it.
 fn compile_number(digits: &str) -> CompileResult {
+    if digits.contains('_') {
+        return Err(CompileError::Unknown);
+    }
     if let Ok(value) = digits.parse::<i32>() {
         return Ok(typed(Scalar::Literal(Datum::Int4(value)), PgType::Int4));
     }

@@ -30,6 +30,8 @@ const CLASSES: [(&str, Class); 9] = [
 pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let word = name.strip_prefix("has_").and_then(|name| name.strip_suffix("_privilege"));
     let answer = match name {
+        // Large objects are not part of the catalog.
+        "has_largeobject_privilege" => return None,
         _ if word.is_none() && !matches!(name, "pg_has_role" | "row_security_active") => return None,
         _ if arguments.iter().any(Datum::is_null) => Ok(None),
         "pg_has_role" => has_role(catalog, arguments).map(Some),
@@ -40,6 +42,38 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
         _ => has_privilege(catalog, word?, arguments),
     };
     Some(answer.map(|answer| answer.map_or(Datum::Null, Datum::Bool)))
+}
+
+/// Implements `pg_get_acl`: returns the ACL column of the object's row in its system table. Fails with 0A000 for a
+/// large object.
+pub(crate) fn acl_of(catalog: &std::sync::Arc<CatalogSnapshot>, arguments: &[Datum]) -> SqlResult<Datum> {
+    let [class, object, column] = [0, 1, 2].map(|at| oid_argument(&arguments[at]));
+    let (name, key, acl) = match class {
+        1259 if column != 0 => ("pg_attribute", "attrelid", "attacl"),
+        1259 => ("pg_class", "oid", "relacl"),
+        1247 => ("pg_type", "oid", "typacl"),
+        1255 => ("pg_proc", "oid", "proacl"),
+        1262 => ("pg_database", "oid", "datacl"),
+        2612 => ("pg_language", "oid", "lanacl"),
+        2615 => ("pg_namespace", "oid", "nspacl"),
+        2613 | 2995 => return Err(SqlError::unsupported("pg_get_acl of a large object")),
+        _ => return Ok(Datum::Null),
+    };
+    let Some(table) = crate::table(catalog, catalog::name::PG_CATALOG, name)? else { return Ok(Datum::Null) };
+    let mut rows = table.find(key, &pg::Value::Oid(object)).into_iter().flatten().map(|at| &table.rows()[at]);
+    let row = rows.find(|row| table.place("attnum").is_none_or(|at| row[at].as_i64() == Some(column.into())));
+    match row.zip(table.place(acl)).zip(catalog::types::PgType::from_oid(pg::oid::ACLITEM_ARRAY)) {
+        Some(((row, at), pg_type)) => catalog::types::values::datum(row[at].clone(), pg_type.plain()),
+        None => Ok(Datum::Null),
+    }
+}
+
+/// Reads the arguments of `has_largeobject_privilege`: the role, the object's oid, and the privileges asked for. Fails
+/// with 42704 for an unknown role, and with 22023 for an unknown privilege.
+pub fn large_object_inquiry(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<(u32, u32, HeldPrivileges)> {
+    let (role, rest) = arguments.split_at(arguments.len() - 2);
+    let privilege_named = |word: &str| acl::named(word).filter(|found| [acl::SELECT, acl::UPDATE].contains(found));
+    Ok((resolve_role(catalog, role.first())?, oid_argument(&rest[0]), parse_privileges(&rest[1], privilege_named)?))
 }
 
 fn oid_argument(argument: &Datum) -> u32 {

@@ -67,6 +67,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
+        View::UpgradeCheck => add_upgrade_check_rows(&mut rows, catalog),
         View::Subscriptions => super::subscriptions::add_subscription_rows(&mut rows, client, catalog).await?,
         View::Jobs => super::jobs::add_job_rows(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
@@ -102,6 +103,16 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         }
     }
     Ok(rows)
+}
+
+fn add_upgrade_check_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) {
+    for change in pg::dialect::is_postgres15().then(|| catalog.dialect_changes()).into_iter().flatten() {
+        rows.push(&[
+            ("object", text(change.object)),
+            ("change", text(change.detail)),
+            ("blocks_upgrade", truth(change.affects_keys)),
+        ]);
+    }
 }
 
 fn add_namespace_grant_rows(rows: &mut SystemTable, roles: &catalog::Roles) {

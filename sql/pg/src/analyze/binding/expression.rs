@@ -340,6 +340,11 @@ impl AnalyzerCatalog {
         ))
     }
 
+    /// Returns what the tree of a table's stored expression uses of the differences between PostgreSQL 15 and 18.
+    pub fn differences(&self, table: u32, text: (TextKind, &str)) -> Result<crate::dialect::Differences> {
+        Ok(self.rewrite_text(Some(table), text, &SessionSnapshot::without_path(), self)?.references.differences)
+    }
+
     /// Returns the functions, operators, types and relations, including built-in ones, that a table's stored expression
     /// references.
     pub fn references(&self, table: u32, text: (TextKind, &str)) -> Result<Vec<Address>> {

@@ -22,6 +22,7 @@ use crate::{
         rules::late_arbiters,
         views::view_writes::{with_writable_views, without_rules},
     },
+    dialect::Differences,
     oids::{self, INLINE_CODE, PG_CATALOG, object_of, table_of},
     parse::{
         collate::{self, ParenthesesMode},
@@ -44,6 +45,8 @@ pub struct BoundObject {
     /// A name-independent summary of the statements' meaning. It is compared before and after a rewrite, to verify that
     /// the meaning is unchanged.
     pub fingerprint: Fingerprint,
+    /// What the analysed statements use of the differences between PostgreSQL 15 and 18.
+    pub differences: Differences,
 }
 
 /// Returns the BEGIN ATOMIC … END body of a CREATE FUNCTION, or `None` for any other kind of body.
@@ -105,6 +108,7 @@ impl AnalyzerCatalog {
     ) -> Result<BoundObject> {
         let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let (mut texts, mut references, mut fingerprint) = (Vec::new(), BTreeSet::new(), Fingerprint::default());
+        let mut differences = Differences::new();
         if object.kind.has_generated_definition() {
             texts = new.generated_statements(id)?;
         }
@@ -132,6 +136,7 @@ impl AnalyzerCatalog {
                 texts.push(collate::markers_to_clauses(&text, ParenthesesMode::None, &str::to_owned));
                 references.extend(found.addresses);
                 fingerprint.extend(found.fingerprint);
+                differences.extend(found.differences);
                 old.check_no_io_coercion(&found.conversions, &session_snapshot)?;
             }
         }
@@ -145,7 +150,7 @@ impl AnalyzerCatalog {
         }
         texts.extend(new.not_valid_statements(id));
         texts.extend(new.comment_statements(id));
-        Ok(BoundObject { object, statements: texts, references, fingerprint })
+        Ok(BoundObject { object, statements: texts, references, fingerprint, differences })
     }
 }
 

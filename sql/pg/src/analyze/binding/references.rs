@@ -19,6 +19,7 @@ use super::{
 use crate::{
     Address,
     compat::version::pg15,
+    dialect::{Differences, differences},
     extensions::base_type,
     oids::object_of,
     parse::{in_lists, json_subscripts, walk::clauses},
@@ -98,6 +99,8 @@ pub(super) struct References {
     /// All objects that the statement depends on, including built-in ones.
     pub addresses: BTreeSet<Address>,
     pub fingerprint: Fingerprint,
+    /// What the statement uses of the differences between PostgreSQL 15 and 18.
+    pub differences: Differences,
 }
 
 /// Collects the objects and literals that a statement references. To observe each literal as it is parsed, the
@@ -107,6 +110,7 @@ pub(super) struct ReferenceCollector<'a> {
     catalog: &'a Catalog,
     literals: RefCell<Vec<UnstableLiteral>>,
     literal_types: RefCell<BTreeMap<usize, u32>>,
+    differences: RefCell<Differences>,
     references: References,
 }
 
@@ -128,6 +132,7 @@ impl Env for ReferenceCollector<'_> {
     }
     fn input_at(&self, type_oid: u32, text: &str, type_mod: i32, location: Option<usize>) -> Result<Value> {
         let value = self.input(type_oid, text, type_mod)?;
+        self.differences.borrow_mut().extend(differences::of_literal(type_oid, text, &value));
         self.literal_types.borrow_mut().extend(location.map(|location| (location, type_oid)));
         let input = builtin::type_by_oid(type_oid).and_then(|row| builtin::proc_by_oid(row.input));
         if let Some(location) = location.filter(|_| input.is_some_and(|function| function.volatile != b'i')) {
@@ -178,6 +183,7 @@ impl<'a> ReferenceCollector<'a> {
             catalog,
             literals: RefCell::default(),
             literal_types: RefCell::default(),
+            differences: RefCell::default(),
             references: References::default(),
         }
     }
@@ -186,6 +192,7 @@ impl<'a> ReferenceCollector<'a> {
         References {
             literals: self.literals.into_inner(),
             literal_types: self.literal_types.into_inner(),
+            differences: self.differences.into_inner(),
             ..self.references
         }
     }
@@ -213,6 +220,7 @@ impl<'a> ReferenceCollector<'a> {
     /// the enclosing queries, innermost first.
     pub(super) fn visit_query(&mut self, query: &Query, outer: &[&Query]) {
         let Some(write) = &query.write else { return self.visit_query_level(query, &query.ctes, outer) };
+        self.differences.get_mut().extend(differences::of_write(query));
         let rows = without_checks(query, write);
         self.visit_query_level(rows, if rows.ctes.is_empty() { &query.ctes } else { &rows.ctes }, outer);
         self.visit_assignments(rows, write);
@@ -278,6 +286,7 @@ impl<'a> ReferenceCollector<'a> {
     /// Collects the references of an expression. `levels` holds the query that contains it, followed by the enclosing
     /// queries.
     pub(super) fn visit_expression(&mut self, expr: &Expr, levels: &[&Query]) {
+        self.differences.get_mut().extend(differences::of_expression(expr));
         self.references.has_caseless_text |=
             base_type::find_through_domains(expr.ty).is_some_and(|(_, base)| base.is_text);
         match &expr.kind {

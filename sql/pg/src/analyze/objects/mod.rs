@@ -635,9 +635,6 @@ impl AnalyzerCatalog {
         if let Some(notices) = self.run_non_rupg_ddl(parsed, session_snapshot)? {
             return Ok(notices);
         }
-        if let (Node::CreateFunctionStmt(create), true) = (&parsed.node, session_snapshot.check_bodies) {
-            crate::parse::number_syntax::check_body(create)?;
-        }
         let mut changed = Catalog::clone(self.catalog());
         let runtime = Runtime::for_analysis(session_snapshot, self);
         let detached = parsed.renames().then(|| crate::compat::renames::detach(&mut changed));

@@ -22,7 +22,6 @@ use crate::{
     ParsedStatement, Result,
     parse::{
         in_lists::push_children,
-        newer_keywords,
         parsed::parse,
         tokens::{Edits, Tokens},
         walk::each_node,
@@ -170,7 +169,7 @@ pub(crate) fn workaround_edits(text: &str, mut statement: Node, mut scope: NameS
 /// Returns the edits that make the rupg library analyse all statements in `text` as PostgreSQL would. Syntax errors are
 /// ignored here, and reported when the text runs.
 pub(crate) fn script_edits(text: &str, scope: &NameScope<'_>) -> Edits {
-    let mut all = newer_keywords::quoting_edits(text);
+    let mut all = crate::dialect::keywords::quoting_edits(text);
     text_casts::preserve_text_casts(text, scope.env, &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
         if let Some(Node::RawStmt(raw)) = statement

@@ -1,4 +1,4 @@
-//! Rejects the definitions that the rupg library accepts and PostgreSQL 15 does not.
+//! Rejects the definitions that the rupg library accepts and PostgreSQL 18 does not.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{DefElem, List, Node};
@@ -9,8 +9,8 @@ fn options(list: &List) -> impl Iterator<Item = &DefElem> {
     list.iter().flatten().filter_map(|node| if let Node::DefElem(option) = node { Some(&**option) } else { None })
 }
 
-/// Fails with 58P01 for a function of a C library that is no extension, and with 42601 for a change of an operator that
-/// only later versions allow. rupg has stand-ins for the functions of PostgreSQL's test library.
+/// Fails with 58P01 for a function of a C library that is no extension, and with 42P13 for an attribute that a
+/// procedure cannot have. rupg has stand-ins for the functions of PostgreSQL's test library.
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
         Node::CreateFunctionStmt(create) if extensions::recognize_native_object(node).is_none() => {
@@ -32,12 +32,6 @@ pub(crate) fn check(node: &Node) -> Result<()> {
                 let error =
                     Error::new(SqlState::INVALID_FUNCTION_DEFINITION, "invalid attribute in procedure definition");
                 Err(error.with_position(usize::try_from(option.location).ok()))
-            })
-        }
-        Node::AlterOperatorStmt(alter) => {
-            let mut names = options(&alter.options).filter_map(|option| option.defname.as_deref());
-            names.find(|name| matches!(*name, "commutator" | "negator" | "hashes" | "merges")).map_or(Ok(()), |name| {
-                Err(Error::new(SqlState::SYNTAX_ERROR, format!("operator attribute \"{name}\" cannot be changed")))
             })
         }
         _ => Ok(()),

@@ -1,4 +1,4 @@
-//! Formats `pg_lsn` values as PostgreSQL 15 does. rupg, like later versions, pads the part after the slash with zeros.
+//! Formats `pg_lsn` values as PostgreSQL 18 does. rupg, like version 19, pads the part after the slash with zeros.
 //!
 //! So each `pg_lsn` is converted to text before rupg can format it, even inside an array or a row. The same holds
 //! for the values in the system tables of statistics, which rupg cannot format.
@@ -29,7 +29,7 @@ fn may_need_reformat(type_oid: u32) -> bool {
         || (element(base_oid) != 0 && may_need_reformat(element(base_oid)))
 }
 
-/// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 15.
+/// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 18.
 #[inline]
 pub(crate) fn to_printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
     if !needs_reformat(type_oid, value) {
@@ -39,7 +39,7 @@ pub(crate) fn to_printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>
     (replace_with_text(type_oid, &mut value), Cow::Owned(value))
 }
 
-/// Returns a call's argument types and values with each `pg_lsn` replaced by its text in PostgreSQL 15's format.
+/// Returns a call's argument types and values with each `pg_lsn` replaced by its text in PostgreSQL 18's format.
 /// Returns `None` if they contain no `pg_lsn`.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);

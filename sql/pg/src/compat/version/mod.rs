@@ -1,7 +1,9 @@
-//! Hides the behaviour that the rupg library takes from versions after PostgreSQL 15.
+//! The differences between releases of PostgreSQL. The rupg library follows 19, FlareDB follows 18, and a cluster whose
+//! upgrade is not finalized follows 15.
 
+pub mod errors;
 pub(crate) mod lenient_definitions;
 pub(crate) mod lsn_output;
 pub(crate) mod merge_target;
-mod older_wording;
 pub mod pg15;
+pub mod pg19;

@@ -66,7 +66,6 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
     let has_inner_names =
         object_names::type_has_reg_oids(type_oid, session.catalog()) && object_names::reg_type(type_oid).is_none();
     if !has_inner_names && !needs_own_input(type_oid, session) {
-        crate::parse::number_syntax::check_input(type_oid, text, session)?;
         let parsed = rupg_func::input(type_oid, text, type_mod, session);
         let value = object_names::input(type_oid, text, parsed, session)?;
         return crate::parse::input_values::validate_parsed(type_oid, text, value);

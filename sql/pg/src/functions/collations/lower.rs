@@ -4,7 +4,8 @@
 //!   a < b          key(a) < key(b)                             a = b too, if the collation is nondeterministic
 //!   max(a)         without_sort_key(max(with_sort_key(a)))
 //!   lower(a)       lower(a, collation)                         if the collation has its own cases of letters
-//!   a LIKE b       refusal(a) LIKE b                           if the collation is nondeterministic
+//!   a LIKE b       like(a, b, collation)                       if the collation is nondeterministic
+//!   a ~ b          refusal(a) ~ b                              if the collation is nondeterministic
 //! ```
 
 use rupg_analyze::{Aggref, Expr, ExprKind, Func, FuncForm};
@@ -24,7 +25,7 @@ use crate::{
         operators::{Operator, Strategy},
         overrides,
     },
-    oids::{PLPGSQL, SQL, object_of},
+    oids::{OWN_FUNCTIONS, PLPGSQL, SQL, object_of},
     parse::{parsed::not_yet, regex_locale},
 };
 
@@ -36,7 +37,7 @@ const SEARCHES: [&str; 5] = ["arraycontains", "arraycontained", "arrayoverlap", 
 const COMPARISONS: [&str; 7] =
     ["bttextcmp", "bpcharcmp", "btnamecmp", "btnametextcmp", "bttextnamecmp", "btarraycmp", "btrecordcmp"];
 /// The functions that return the lesser or the greater of two values, without the endings `_smaller` and `_larger`.
-const EXTREMES: [&str; 4] = ["text", "bpchar", "array", "citext"];
+const EXTREMES: [&str; 5] = ["text", "bpchar", "array", "record", "citext"];
 /// The functions that look for one text within another.
 const SUBSTRING_SEARCHES: [&str; 7] =
     ["strpos", "position", "replace", "split_part", "string_to_array", "string_to_table", "starts_with"];
@@ -115,6 +116,7 @@ impl CollatedOperation<'_> {
             }
             ExprKind::Window(call) if is_min_max_aggregate(call.oid) => &mut call.args[..],
             ExprKind::Func(call) if is_greatest_or_least(call.oid) => &mut call.args[..],
+            ExprKind::Func(call) if builtin_name(call.oid) == "array_sort" => &mut call.args[..1],
             ExprKind::Agg(call) => return self.rewrite_aggregate(call),
             ExprKind::Window(call) => {
                 call.args.extend(self.aggregate_collation(call.oid).map(collation_argument));
@@ -144,7 +146,7 @@ impl CollatedOperation<'_> {
         };
         let Some(collator) = self.collator("string comparison")? else { return Ok(()) };
         if !collator.is_deterministic() && key_type(type_oid) != oid::BYTEA {
-            return Err(not_yet("the least or greatest of arrays or rows under a nondeterministic collation"));
+            return Err(not_yet("this order of arrays or rows under a nondeterministic collation"));
         }
         let wrap = |function: u32, inner: Expr| {
             let result_type = inner.ty;
@@ -223,8 +225,7 @@ impl CollatedOperation<'_> {
         operands.first().is_some_and(|first| first.ty == oid::BYTEA)
     }
 
-    /// Fails with 0A000 if the function matches a pattern or a substring under a nondeterministic collation, as in
-    /// PostgreSQL 15.
+    /// Fails with 0A000 if the function matches a pattern or a substring under a nondeterministic collation.
     fn check_pattern(&self, function: u32) -> Result<()> {
         let operator = Operator::of_function(function).map_or("", Operator::name);
         let (purpose, kind) = match (operator, builtin_name(function)) {
@@ -249,6 +250,13 @@ impl CollatedOperation<'_> {
         if let Some(count) = string_body_arity(call.oid, self.names) {
             return self.add_collation_argument(call, count);
         }
+        if let Some(collator) = nondeterministic_collator(self.inputs.collator())
+            && let Some(function) = runtime::nondeterministic_search(builtin_name(call.oid))
+        {
+            (call.oid, call.form) = (OWN_FUNCTIONS + function, FuncForm::Call);
+            call.args.push(collator.to_argument());
+            return Ok(());
+        }
         self.check_pattern(overrides::array_match_function(call).unwrap_or(call.oid))?;
         if let Some(operator) = self.rewrite_comparison(&mut call.oid, &mut call.args)? {
             call.form = FuncForm::Operator(operator);
@@ -271,7 +279,7 @@ impl CollatedOperation<'_> {
             name if name.starts_with("hash") && nondeterministic_collator(self.inputs.collator()).is_some() => {
                 return Err(not_yet(&format!("{name} under a nondeterministic collation")));
             }
-            name @ ("lower" | "upper" | "initcap") => _ = self.collator(&format!("{name}() function"))?,
+            name @ ("lower" | "upper" | "initcap" | "casefold") => _ = self.collator(&format!("{name}() function"))?,
             _ => {}
         }
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {

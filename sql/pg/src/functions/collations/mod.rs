@@ -3,12 +3,13 @@
 //! ```text
 //!   derive    finds the collation of each expression (manual, 24.2.2), and removes the markers of COLLATE clauses
 //!   lower     rewrites the operations that depend on a collation
-//!   runtime   the functions that the rewritten operations call
+//!   runtime   the functions that the rewritten operations call; `substrings` has those that search in a text
 //! ```
 
 mod derive;
 mod lower;
 pub(crate) mod runtime;
+mod substrings;
 
 use rupg_analyze::{Env, Expr, ExprKind, Func, Query, types};
 use rupg_common::{Error, Result, SqlState};

@@ -5,6 +5,7 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Value, oid};
 
+use super::substrings;
 use crate::{
     collation::{Collator, KEY_FUNCTION, PREFIX_FUNCTION, TextComparison},
     extensions::base_type,
@@ -26,13 +27,19 @@ pub(super) const REFUSAL: u32 = KEY_FUNCTION + 7;
 pub(super) const CONFLICT: u32 = KEY_FUNCTION + 8;
 /// The made-up oid of the marker with a third argument, which leaves a literal its type `unknown`.
 const UNTYPED_MARKER: u32 = KEY_FUNCTION + 9;
+/// The made-up oids of the functions that search in a text under a nondeterministic collation.
+const LIKE: u32 = KEY_FUNCTION + 10;
+const NOT_LIKE: u32 = KEY_FUNCTION + 11;
+const POSITION: u32 = KEY_FUNCTION + 12;
+const REPLACE: u32 = KEY_FUNCTION + 13;
+const SPLIT_PART: u32 = KEY_FUNCTION + 14;
 
 type Implementation = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// Computes a function from its two arguments and its result type. Returns `None` if the [`Implementation`] must do it.
 type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
-const FUNCTIONS: [(u32, &str, Implementation); 10] = [
+const FUNCTIONS: [(u32, &str, Implementation); 15] = [
     (KEY_FUNCTION, "collation_key", |call, all| call_unary(call, all, Collator::to_sort_key_value)),
     (PREFIX_FUNCTION, "with_sort_key", |call, all| call_unary(call, all, Collator::add_key_prefixes)),
     (UNPREFIXED, "without_sort_key", |call, all| call_unary(call, all, Collator::strip_key_prefixes)),
@@ -43,7 +50,24 @@ const FUNCTIONS: [(u32, &str, Implementation); 10] = [
     (REFUSAL, "refusal", |_, all| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message_argument(all)))),
     (CONFLICT, "collation_conflict", |_, all| Err(indeterminate_error(message_argument(all)))),
     (UNTYPED_MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
+    (LIKE, "like", substrings::like::<true>),
+    (NOT_LIKE, "notlike", substrings::like::<false>),
+    (POSITION, "strpos", substrings::position),
+    (REPLACE, "replace", substrings::replace),
+    (SPLIT_PART, "split_part", substrings::split_part),
 ];
+
+/// Returns the made-up oid of the function that stands for a built-in one under a nondeterministic collation.
+pub(super) fn nondeterministic_search(name: &str) -> Option<u32> {
+    Some(match name {
+        "textlike" | "namelike" | "bpcharlike" | "like" => LIKE,
+        "textnlike" | "namenlike" | "bpcharnlike" | "notlike" => NOT_LIKE,
+        "strpos" | "position" => POSITION,
+        "replace" => REPLACE,
+        "split_part" => SPLIT_PART,
+        _ => return None,
+    })
+}
 
 /// Returns true if the function with this `pg_proc.oid` stands for a COLLATE clause.
 pub(crate) fn is_marker(function: u32) -> bool {

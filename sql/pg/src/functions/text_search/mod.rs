@@ -1,6 +1,6 @@
-//! The text search functions that the rupg library cannot run: `ts_headline`, and those under a configuration with a
-//! dictionary of the template `unaccent`. Such a *filtering dictionary* passes a changed word on to the next dictionary
-//! (manual, 12.6).
+//! The text search functions that the rupg library cannot run: `ts_headline` beyond ASCII, and those under a
+//! configuration with a dictionary of the template `unaccent`. Such a *filtering dictionary* passes a changed word on to
+//! the next dictionary (manual, 12.6).
 //!
 //! The parser, the other dictionaries and the syntax of queries are still rupg's.
 
@@ -18,7 +18,11 @@ use rupg_types::{
 };
 
 use crate::{
-    compat::text_search::{self, TextSearchInput},
+    collation::LetterRules,
+    compat::{
+        kernels::call_builtin,
+        text_search::{self, TextSearchInput},
+    },
     extensions::unaccent,
 };
 
@@ -55,7 +59,10 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         _ => call_builtin(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
     };
     let mappings = configuration.map(|oid| tsdict::mappings(catalog, oid)).unwrap_or_default();
-    if !is_headline && !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
+    // In JSON, an escape may stand for a character beyond ASCII.
+    let is_ascii = |value: &Value| value.as_str().is_none_or(|text| text.is_ascii() && !text.contains("\\u"));
+    let is_plain = LetterRules::of_session(call.session) != LetterRules::Turkic && arguments.iter().all(is_ascii);
+    if (!is_headline || is_plain) && !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
         return text_search::call(function, call, arguments);
     }
     let mut search = TextSearchCall { call, dictionaries: BTreeMap::new() };
@@ -69,12 +76,6 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     text_search::call_with_folded_case(function, call, arguments, &|arguments| {
         search.run(row.name, arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype)
     })
-}
-
-fn call_builtin(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    rupg_func::kernel(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?(
-        call, arguments,
-    )
 }
 
 /// Calls the form of the function `name` that takes a configuration, with the configuration `simple`.

@@ -30,7 +30,7 @@ use crate::{
     eval::{self, ColumnId, Environment, Scalar, SubplanId, fast_path},
     functions::{host::RowSink, overrides},
     oids::{self, SQL},
-    parse::{newer_keywords, parsed::parse, plpgsql::with_internal_query, tokens::Edits, walk::visit},
+    parse::{parsed::parse, plpgsql::with_internal_query, tokens::Edits, walk::visit},
     routine::{cache::PreparedStatement, frame::CallFrame},
 };
 
@@ -337,7 +337,7 @@ pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
 /// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
 pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&str, ParsedStatement) -> Result<T>) -> Result<T> {
     let written = sql.statement();
-    let quotes: Edits = newer_keywords::quoting_edits(&written);
+    let quotes: Edits = crate::dialect::keywords::quoting_edits(&written);
     let text = quotes.apply(&written).unwrap_or(written);
     with_sql_context(sql.mode, &sql.text, || {
         parse_one(&text).and_then(|parsed| work(&text, parsed)).map_err(|error| {

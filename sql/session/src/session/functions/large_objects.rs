@@ -75,7 +75,7 @@ impl Descriptors {
 
 /// Returns whether a built-in function that has reached the session is about large objects.
 pub(crate) fn is_lo_function(name: &str) -> bool {
-    name.starts_with("lo_") || matches!(name, "loread" | "lowrite" | "obj_description")
+    name.starts_with("lo_") || matches!(name, "loread" | "lowrite" | "obj_description" | "has_largeobject_privilege")
 }
 
 fn invalid_argument(message: String) -> SqlError {
@@ -122,6 +122,7 @@ pub(crate) async fn large_object_function(
         "obj_description" => {
             Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
         }
+        "has_largeobject_privilege" => has_privilege(access, arguments).await,
         "lo_creat" => create_large_object(access, "lo_creat()", 0, &[]).await,
         "lo_create" => create_large_object(access, "lo_create()", oid, &[]).await,
         "lo_from_bytea" => create_large_object(access, "lo_from_bytea()", oid, data).await,
@@ -172,6 +173,16 @@ pub(crate) async fn large_object_function(
         _ => Err(SqlError::unsupported(format!("the function {name}, which uses the server's files,"))
             .with_hint("Use psql's \\lo_import and \\lo_export.")),
     }
+}
+
+/// Implements `has_largeobject_privilege`, which is NULL for a missing object.
+async fn has_privilege(access: &mut TransactionAccess<'_>, arguments: &[Datum]) -> SqlResult<Datum> {
+    let catalog = access.snapshot();
+    let (role, oid, asked) = system::access::privilege_inquiry::large_object_inquiry(&catalog, arguments)?;
+    let Some(metadata) = current_large_objects(access).await?.metadata(oid).await? else { return Ok(Datum::Null) };
+    let held = metadata.effective_acl().held(&catalog.roles_of(role, true), metadata.owner);
+    let is_unchecked = catalog.roles().is_superuser(role) || access.settings.is_on("lo_compat_privileges");
+    Ok(Datum::Bool(is_unchecked || held.privileges & asked.privileges != 0 || held.options & asked.options != 0))
 }
 
 /// Returns the large objects of the session's database at the current statement's snapshot.

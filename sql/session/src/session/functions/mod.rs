@@ -95,6 +95,7 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
             Box::pin(origins::origin_function(access, what, arguments)).await
         }
         "current_query" => Ok(Datum::text(access.backend.current_query())),
+        "system_user" => Ok(access.backend.system_user().map_or(Datum::Null, Datum::text)),
         "current_setting" => current_setting(&access.view(), arguments),
         "setseed" if let [Datum::Float8(seed)] = arguments => access.transaction.set_seed(*seed).map(|()| void()),
         "pg_client_encoding" => Ok(Datum::text(access.settings.parsed.client_encoding.name())),

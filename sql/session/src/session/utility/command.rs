@@ -207,8 +207,7 @@ impl Session {
             }
         })?;
         update_derived_objects(&self.gateway, &before, &mut pending).boxed().await?;
-        let features = ddl::cluster_version::gated_features(&before, &pending);
-        self.gateway.check_cluster_version(&features).boxed().await?;
+        ddl::cluster_version::check(&self.gateway, &before, &pending).await?;
         ddl::table::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, &before, &pending, tag).boxed().await?;

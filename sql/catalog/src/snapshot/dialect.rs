@@ -1,0 +1,160 @@
+//! The stored definitions that depend on the [dialect](pg::dialect). Pure logic, without I/O.
+
+use std::{iter, sync::Arc};
+
+use pg::{
+    ObjectKind,
+    binding::TextKind,
+    dialect::{self, Difference, Differences},
+};
+
+use crate::{
+    CatalogSnapshot, ObjectDescriptor, ReferencedRoutines, TableDescriptor, analyzer_catalog, changes::CatalogChanges,
+    error::SqlResult,
+};
+
+const UNREADABLE: Difference = Difference::Behaviour("this release cannot analyse the definition");
+
+/// A stored definition that PostgreSQL 18 may read otherwise than 15.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DialectChange {
+    /// The definition in words, such as `index i of table t`.
+    pub object: String,
+    /// What changes.
+    pub detail: &'static str,
+    /// Whether the change would leave entries of an index, or rows of a partitioned table, where no query finds them.
+    pub affects_keys: bool,
+    /// The id of the index, if the definition is one.
+    pub index: Option<u32>,
+}
+
+fn changes(object: &str, found: Differences, is_key: bool, index: Option<u32>) -> Vec<DialectChange> {
+    let change = |difference: Difference| {
+        let (Difference::Result(detail) | Difference::Behaviour(detail)) = difference else { return None };
+        let affects_keys = is_key && matches!(difference, Difference::Result(_));
+        Some(DialectChange { object: object.to_owned(), detail, affects_keys, index })
+    };
+    found.into_iter().filter_map(change).collect()
+}
+
+fn stored_texts(table: &TableDescriptor) -> Vec<(TextKind, String)> {
+    table.clone().texts_mut().into_iter().map(|(kind, text)| (kind, std::mem::take(text))).collect()
+}
+
+impl CatalogSnapshot {
+    fn differences_of_text(&self, table: u32, text: (TextKind, &str)) -> Differences {
+        let analyse =
+            || -> SqlResult<_> { Ok(analyzer_catalog::for_text(text, table, self)?.differences(table, text)?) };
+        let mut found = analyse().unwrap_or_else(|_| Differences::from([UNREADABLE]));
+        found.extend(dialect::differences_in_text(text.1));
+        found
+    }
+
+    fn differences_of_object(&self, object: &ObjectDescriptor) -> Differences {
+        if !object.is_bindable() {
+            return Differences::new();
+        }
+        let bound = analyzer_catalog::about(object.id, self).and_then(|names| object.bind(None, [&names, &names]));
+        let mut found = bound.map_or_else(|_| Differences::from([UNREADABLE]), |bound| bound.differences);
+        found.extend(object.statements.iter().flat_map(|text| dialect::differences_in_text(text)));
+        if object.kind == ObjectKind::Function {
+            found.extend(dialect::differences_of_function_name(&object.name));
+        }
+        found
+    }
+
+    /// Returns the changes of a table's indexes and of its partition key, also through the functions that they call.
+    pub fn dialect_changes_of_keys(&self, table: &TableDescriptor) -> Vec<DialectChange> {
+        let indexes = table.expression_indexes.iter();
+        let indexes =
+            indexes.map(|index| (format!("index {}", index.name), Some(index.id), TextKind::Index, &index.definition));
+        let key = table
+            .family
+            .partitioned_by
+            .iter()
+            .map(|key| ("partition key".to_owned(), None, TextKind::PartitionKey, key));
+        let mut all = Vec::new();
+        for (name, index, kind, text) in indexes.chain(key) {
+            let mut found = self.differences_of_text(table.id, (kind, text));
+            for callee in ReferencedRoutines::of(iter::once(text.as_str()), self).objects() {
+                found.extend(
+                    self.differences_of_object(callee).into_iter().filter(|one| matches!(one, Difference::Result(_))),
+                );
+            }
+            all.extend(changes(&format!("{name} of table {}", table.shown_name()), found, true, index));
+        }
+        all
+    }
+
+    fn dialect_changes_of_table(&self, table: &TableDescriptor) -> Vec<DialectChange> {
+        let columns = table.columns.iter().filter(|column| column.sequence.is_none()).filter_map(|column| {
+            let text = column.generated.as_deref().or(column.default.as_deref())?;
+            Some((format!("column {}", column.name), column.assignment(), text))
+        });
+        let checks = table.checks.iter().map(|check| (format!("constraint {}", check.name), check.expr.as_str()));
+        let conditions = checks.chain(table.ttl_expression().map(|text| ("expiration expression".to_owned(), text)));
+        let mut all = self.dialect_changes_of_keys(table);
+        for (name, kind, text) in columns.chain(conditions.map(|(name, text)| (name, TextKind::Expression, text))) {
+            let found = self.differences_of_text(table.id, (kind, text));
+            all.extend(changes(&format!("{name} of table {}", table.shown_name()), found, false, None));
+        }
+        all
+    }
+
+    fn describe_for_dialect(&self, object: &ObjectDescriptor) -> String {
+        match (object.kind, object.rule_of.and_then(|id| self.by_id(id))) {
+            (ObjectKind::Query, Some(table)) => format!("materialized view {}", table.shown_name()),
+            (ObjectKind::Condition, Some(table)) => format!("a policy of table {}", table.shown_name()),
+            (kind, _) => format!("{} {}.{}", format!("{kind:?}").to_lowercase(), object.schema, object.name),
+        }
+    }
+
+    /// Returns the changes of all definitions of one database. It analyses each of them.
+    pub fn dialect_changes(&self) -> Vec<DialectChange> {
+        crate::user_types::learn(self);
+        let of_objects = self.objects().flat_map(|object| {
+            changes(&self.describe_for_dialect(object), self.differences_of_object(object), false, None)
+        });
+        self.tables().flat_map(|table| self.dialect_changes_of_table(table)).chain(of_objects).collect()
+    }
+
+    /// Returns whether `table` has an expression that needs PostgreSQL 18, and that it lacked in the catalog `before`.
+    pub fn has_newer_expression(&self, table: &TableDescriptor, before: &CatalogSnapshot) -> bool {
+        let old_texts = before.by_id(table.id).map(|old| stored_texts(old)).unwrap_or_default();
+        let mut new_texts = stored_texts(table).into_iter().filter(|text| !old_texts.contains(text));
+        new_texts.any(|(kind, text)| self.differences_of_text(table.id, (kind, &text)).contains(&Difference::Newer))
+    }
+
+    /// Returns whether the definition of `object` needs PostgreSQL 18, and did not in the catalog `before`.
+    pub fn has_newer_definition(&self, object: &ObjectDescriptor, before: &CatalogSnapshot) -> bool {
+        let is_newer = |catalog: &CatalogSnapshot, object: &ObjectDescriptor| {
+            catalog.differences_of_object(object).contains(&Difference::Newer)
+        };
+        let old = before.object(object.id);
+        old.is_none_or(|old| old.statements != object.statements)
+            && is_newer(self, object)
+            && !old.is_some_and(|old| is_newer(before, old))
+    }
+
+    /// Returns the changes that quote the names in definitions from PostgreSQL 15 that have since become keywords.
+    pub fn quote_newer_keywords(&self) -> CatalogChanges {
+        let quote = |text: &mut String| dialect::with_quoted_keywords(text).map(|quoted| *text = quoted).is_some();
+        let mut changes = CatalogChanges::default();
+        for old in self.tables() {
+            let mut table = TableDescriptor { version: old.version + 1, ..TableDescriptor::clone(old) };
+            if table.texts_mut().into_iter().fold(false, |is_changed, (_, text)| quote(text) | is_changed) {
+                changes.expected.insert(old.id, old.version);
+                changes.put.push(Arc::new(table));
+            }
+        }
+        for old in self.objects().filter(|object| object.is_bindable()) {
+            let mut object = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
+            if object.statements.iter_mut().fold(false, |is_changed, text| quote(text) | is_changed) {
+                changes.expected.insert(old.id, old.version);
+                changes.namesakes.extend(self.namesakes(old).chain([old.id]));
+                changes.put_objects.push(Arc::new(object));
+            }
+        }
+        changes
+    }
+}

@@ -1,0 +1,186 @@
+//! Finds what a stored definition uses of the differences between PostgreSQL 15 and 18. Pure logic, without I/O.
+//!
+//! Expressions and queries are judged by their analysed trees. A function's body that is a string has no tree before it
+//! runs, so its tokens are searched, which may find too much.
+
+use std::collections::BTreeSet;
+
+use rupg_analyze::{Expr, ExprKind, JsonCtorKind, MatchKind, Query, RETURNING_NEW, RETURNING_OLD, types};
+use rupg_pgcatalog::builtin;
+use rupg_sql::token;
+use rupg_types::{Value, oid};
+
+use super::keywords;
+use crate::{oids::OWN_FUNCTIONS, parse::tokens::Tokens};
+
+/// A way in which a definition depends on the release of PostgreSQL. The texts describe the change to an administrator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Difference {
+    /// It has syntax or a function that came after PostgreSQL 15.
+    Newer,
+    /// It may compute another value from the same input.
+    Result(&'static str),
+    /// It may fail where it did not, or the reverse, or a name in it may mean something else.
+    Behaviour(&'static str),
+}
+
+/// The differences that one definition uses.
+pub type Differences = BTreeSet<Difference>;
+
+const POWER: Difference = Difference::Result("numeric ^ integer has another number of decimal places");
+const BUCKET: Difference = Difference::Result("width_bucket of double precision rounds otherwise at a bucket's edge");
+const QUARTER: Difference = Difference::Result("the quarter of a negative interval is negative");
+const OCTAL_OID: Difference = Difference::Result("an oid with a leading zero is read as octal");
+const HEADLINE: Difference = Difference::Result("ts_headline chooses other excerpts");
+const JSON_NULL: Difference = Difference::Behaviour("a jsonb null that is cast to a number or boolean gives NULL");
+const RETURNING_VARIABLE: Difference =
+    Difference::Behaviour("old and new in RETURNING also name the written row, which makes the variables ambiguous");
+const KEYWORD_IN_STRING: Difference = Difference::Behaviour("a string has a name that becomes a keyword");
+const HIDDEN_FUNCTION: Difference = Difference::Behaviour("a new built-in function has the same name");
+
+/// Returns whether the built-in function with this oid came after PostgreSQL 15.
+fn is_newer_function(function: u32) -> bool {
+    const SCATTERED: [u32; 13] = [2599, 2769, 2770, 2771, 3160, 3161, 3813, 4099, 4100, 4549, 6099, 6105, 6107];
+    SCATTERED.contains(&function) || matches!(function, 6208..=6223 | 6273..=6301 | 6305..=6516)
+}
+
+/// Returns whether a text has a digit before an underscore, or one of the prefixes `0x`, `0o` and `0b`.
+pub(crate) fn has_newer_number(text: &str) -> bool {
+    let is_newer = |pair: &[u8]| {
+        matches!((pair[0], pair[1].to_ascii_lowercase()), (b'0'..=b'9', b'_') | (b'0', b'x' | b'o' | b'b'))
+    };
+    text.as_bytes().windows(2).any(is_newer)
+}
+
+/// Returns whether the type is one of `wanted`, a row type, or an array, range or multirange of such a type.
+pub(crate) fn may_contain(type_oid: u32, wanted: &[u32]) -> bool {
+    let ranges = [type_oid, types::multirange_range(type_oid)].map(types::range_subtype);
+    let mut parts = [types::element(type_oid)].into_iter().chain(ranges).filter(|part| *part != 0);
+    wanted.contains(&type_oid)
+        || types::is_complex(type_oid)
+        || parts.any(|part| may_contain(types::base(part), wanted))
+}
+
+/// The types whose input accepts other bases than ten.
+pub(crate) const NUMBER_TYPES: [u32; 5] = [oid::INT2, oid::INT4, oid::INT8, oid::NUMERIC, oid::OID];
+
+/// Judges a quoted literal with this text, which has become `value`.
+pub(crate) fn of_literal(type_oid: u32, text: &str, value: &Value) -> Option<Difference> {
+    let (type_oid, digits) = (types::base(type_oid), text.trim().trim_start_matches(['+', '-']));
+    let is_newer = has_newer_number(text) && may_contain(type_oid, &NUMBER_TYPES)
+        || text.to_ascii_lowercase().contains("infinity") && may_contain(type_oid, &[oid::INTERVAL])
+        || matches!(value, Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1);
+    let is_octal = type_oid == oid::OID && digits.len() > 1 && digits.starts_with('0');
+    is_newer.then_some(Difference::Newer).or(is_octal.then_some(OCTAL_OID))
+}
+
+fn is_quarter(field: &str) -> bool {
+    ["quarter", "qtr"].iter().any(|name| field.eq_ignore_ascii_case(name))
+}
+
+fn of_call(function: u32, arguments: &[Expr]) -> Option<Difference> {
+    match function.checked_sub(OWN_FUNCTIONS).unwrap_or(function) {
+        1738 | 1739 | 2169 => Some(POWER),
+        320 => Some(BUCKET),
+        1172 | 6204 => arguments.first()?.as_const().and_then(Value::as_str).is_none_or(is_quarter).then_some(QUARTER),
+        3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(HEADLINE),
+        2580 | 3449..=3453 | 3556 => Some(JSON_NULL),
+        other => is_newer_function(other).then_some(Difference::Newer),
+    }
+}
+
+/// Judges one node of an expression, without its operands.
+pub(crate) fn of_expression(expr: &Expr) -> Option<Difference> {
+    match &expr.kind {
+        ExprKind::Func(call) => of_call(call.oid, &call.args),
+        ExprKind::Agg(call) => of_call(call.oid, &[]),
+        ExprKind::Window(call) => of_call(call.oid, &[]),
+        ExprKind::CoerceViaIo(..) if expr.ty == oid::OID => Some(OCTAL_OID),
+        // In PostgreSQL 15, `json(x)` is a cast.
+        ExprKind::JsonCtor(json) if json.kind == JsonCtorKind::Parse && !json.unique => None,
+        ExprKind::JsonCtor(_) | ExprKind::IsJson(_) | ExprKind::JsonExpr(_) | ExprKind::JsonTable(_) => {
+            Some(Difference::Newer)
+        }
+        _ => None,
+    }
+}
+
+/// Judges the clauses of a statement that writes rows, without their expressions.
+pub(crate) fn of_write(query: &Query) -> Option<Difference> {
+    let write = query.write.as_ref()?;
+    let has_newer_merge = write.merge.as_ref().is_some_and(|merge| {
+        write.returning.is_some()
+            || write.instead
+            || write.views > 0
+            || merge.clauses.iter().any(|clause| clause.kind == MatchKind::NotMatchedBySource)
+    });
+    let mut is_old_or_new = |part: &Expr, _: usize| {
+        matches!(&part.kind, ExprKind::Var(var) if [RETURNING_OLD, RETURNING_NEW].contains(&var.relation)).then_some(())
+    };
+    let mut returned = write.returning.iter().flat_map(|clause| &clause.shown).flat_map(|shown| &shown.targets);
+    (has_newer_merge || returned.any(|target| target.find(0, &mut is_old_or_new).is_some()))
+        .then_some(Difference::Newer)
+}
+
+/// Judges the token `at` of a function's body.
+fn of_body_token(tokens: &Tokens<'_>, at: usize) -> Option<Difference> {
+    if tokens.all[at].kind == token::SCONST {
+        let content = tokens.all[at].text()?;
+        let has_keyword = !keywords::edits(content).is_empty();
+        return is_quarter(content).then_some(QUARTER).or(has_keyword.then_some(KEYWORD_IN_STRING));
+    }
+    match tokens.identifier(at).as_str() {
+        "^" => Some(POWER),
+        "power" | "pow" if tokens.word(at + 1) == "(" => Some(POWER),
+        "width_bucket" => Some(BUCKET),
+        "ts_headline" => Some(HEADLINE),
+        "oid" if tokens.is_any_of(at.wrapping_sub(1), &["::", "as"]) => Some(OCTAL_OID),
+        field if is_quarter(field) && tokens.is_any_of(at + 1, &["from"]) => Some(QUARTER),
+        "returning" => {
+            let mut clause = at + 1..tokens.scan_until(at + 1, &["into"]);
+            clause.any(|word| tokens.is_any_of(word, &["old", "new"])).then_some(RETURNING_VARIABLE)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the differences in the SQL of a definition that its analysed tree does not show: the spelling of numbers,
+/// and what a function's body may use.
+pub fn differences_in_text(text: &str) -> Differences {
+    let (tokens, mut found) = (Tokens::new(text), Differences::new());
+    let mut numbers = tokens.all.iter().filter(|number| matches!(number.kind, token::ICONST | token::FCONST));
+    found.extend(numbers.any(|number| has_newer_number(&text[number.start..number.end])).then_some(Difference::Newer));
+    if let Some((_, body)) = keywords::string_body(&tokens) {
+        let body = Tokens::new(body);
+        found.extend((0..body.all.len()).filter_map(|at| of_body_token(&body, at)));
+    }
+    found
+}
+
+/// Returns the difference for a user's function with this name, if a newer built-in function can take its calls.
+pub fn differences_of_function_name(name: &str) -> Option<Difference> {
+    builtin::procs_named(name).any(|row| is_newer_function(row.oid)).then_some(HIDDEN_FUNCTION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_body(body: &str) -> Vec<Difference> {
+        Vec::from_iter(differences_in_text(&format!("CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS $${body}$$")))
+    }
+
+    #[test]
+    fn a_body_is_judged_by_its_tokens() {
+        assert_eq!(of_body("RETURN a ^ 2"), [POWER]);
+        assert_eq!(of_body("UPDATE t SET v = 1 RETURNING old.v INTO n"), [RETURNING_VARIABLE]);
+        assert_eq!(of_body("EXECUTE 'SELECT system_user FROM t'"), [KEYWORD_IN_STRING]);
+        assert!(of_body("INSERT INTO t VALUES (power, a ~ '^x') RETURNING id INTO new.id; -- a ^ 2").is_empty());
+    }
+
+    #[test]
+    fn only_constants_count_as_newer_numbers() {
+        assert!(differences_in_text("a > 1_000").contains(&Difference::Newer));
+        assert!(differences_in_text("a1_0 > '0x1'").is_empty());
+    }
+}
